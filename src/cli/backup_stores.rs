@@ -8,7 +8,7 @@ use crate::backup::store::{
 };
 use crate::connection::HostLink;
 use crate::language::value::Value;
-use crate::operations::backup::backup_locations::BackupLocations;
+use crate::operations::engine::cluster_site::BackupLocations;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

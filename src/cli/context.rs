@@ -17,7 +17,7 @@ use crate::language::python_modules::InstalledAnsible;
 use crate::language::value::Value;
 use crate::language::vault::VaultKeyring;
 use crate::language::yaml::{DuplicateKeyPolicy, to_nice_yaml};
-use crate::operations::backup::schedule::JobDirectory;
+use crate::operations::engine::cluster_site::JobDirectory;
 use crate::output::color::AnsiPainter;
 use crate::output::report::ReportText;
 use crate::output::result_text::escape_control;

@@ -2,8 +2,8 @@
 
 use super::context::CommandContext;
 use crate::operations::engine::hooks::HookFiles;
-use crate::operations::node::drain::DrainSettings;
-use crate::operations::node::readiness;
+use crate::operations::steps::drain::DrainSettings;
+use crate::operations::steps::readiness;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -272,7 +272,7 @@ impl OperationArgs {
 
     /// What names the cluster where its hosts can't: the paths of its inventory.
     fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
-        Ok(operations::checks::cluster_identity::inventory_key(
+        Ok(operations::facts::cluster_identity::inventory_key(
             &context.sources(&self.hosts)?,
         ))
     }

@@ -5,7 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::operations::engine::RunMode;
-use crate::operations::node::add::AddOptions;
+use crate::operations::ops::add_node::AddOptions;
 use clap::Args;
 
 const EXAMPLES: &str = "\

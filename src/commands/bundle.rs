@@ -6,7 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::operations::cluster::bundle::{self, BundleOptions};
+use crate::operations::tools::bundle::{self, BundleOptions};
 use crate::operations::wording::count_of;
 use clap::Args;
 use std::path::PathBuf;

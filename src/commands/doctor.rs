@@ -7,7 +7,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::{group_by_cause, merge_hints};
-use crate::operations::checks::doctor::{self, DoctorFinding, FindingState};
+use crate::operations::reports::doctor::{self, DoctorFinding, FindingState};
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;

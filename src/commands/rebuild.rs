@@ -4,9 +4,9 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::cluster::rebuild::RebuildOptions;
 use crate::operations::engine::RunMode;
-use crate::operations::node::readiness::ReadyTimeout;
+use crate::operations::ops::rebuild::RebuildOptions;
+use crate::operations::steps::readiness::ReadyTimeout;
 use clap::Args;
 use std::time::Duration;
 

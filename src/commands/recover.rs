@@ -8,12 +8,12 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::operations::OperationRequest;
 use crate::operations::engine::RunMode;
-use crate::operations::etcd::members::MemberChange;
-use crate::operations::etcd::recover::RecoverOptions;
-use crate::operations::etcd::restore_etcd::{RestoreEtcdOptions, RestoreOverrides};
-use crate::operations::etcd::start_all::ColdstartOptions;
-use crate::operations::node::replace::ReplaceOptions;
-use crate::operations::recovery::{self, RecoveryAction, RecoveryPlan};
+use crate::operations::ops::recover_etcd::RecoverOptions;
+use crate::operations::ops::recovery::{self, RecoveryAction, RecoveryPlan};
+use crate::operations::ops::replace_node::ReplaceOptions;
+use crate::operations::ops::restore_etcd::{RestoreEtcdOptions, RestoreOverrides};
+use crate::operations::ops::start_etcd::ColdstartOptions;
+use crate::operations::steps::members::MemberChange;
 use clap::Args;
 use std::path::PathBuf;
 

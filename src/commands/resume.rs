@@ -6,9 +6,9 @@ use crate::cli::operation_args::{OperationArgs, run_request};
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::{prompt, run_record};
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
-use crate::operations::{
-    OperationRequest, checks::cluster_identity::inventory_key, cluster::apply,
-};
+use crate::operations::OperationRequest;
+use crate::operations::facts::cluster_identity::inventory_key;
+use crate::operations::ops::apply;
 use clap::Args;
 use std::path::{Path, PathBuf};
 

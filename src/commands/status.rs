@@ -7,12 +7,12 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::kube::NodeTaint;
-use crate::operations::checks::cluster_status::{
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::facts::api_route;
+use crate::operations::facts::etcd::status::EtcdStatus as Etcd;
+use crate::operations::reports::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::etcd::status::EtcdStatus as Etcd;
-use crate::operations::node::api_route;
 use crate::operations::wording::{count_of, format_duration};
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, TextSpan};

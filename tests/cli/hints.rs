@@ -6,23 +6,25 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Folders of the crate `operations`, and the command that prints their hints.
+/// Folders and files of the crate `operations`, and the command that prints their hints.
 const OPERATIONS: &[(&str, &str)] = &[
-    ("checks/doctor", "doctor"),
-    ("etcd/members", "etcd remove"),
-    ("etcd/members", "etcd reclaim"),
-    ("etcd/membership", "replace-node"),
-    ("etcd/recover", "recover"),
-    ("etcd/restore_etcd", "restore etcd"),
-    ("etcd/start_all", "recover"),
-    ("etcd/upgrade", "etcd upgrade"),
-    ("certs/renew", "certs renew"),
-    ("node/add", "add-node"),
-    ("node/patch", "patch"),
-    ("node/remove", "remove-node"),
-    ("node/replace", "replace-node"),
-    ("node/upgrade", "upgrade"),
-    ("recovery", "recover"),
+    ("reports/doctor", "doctor"),
+    ("steps/members", "etcd remove"),
+    ("steps/members", "etcd reclaim"),
+    ("steps/membership", "replace-node"),
+    ("ops/recover_etcd", "recover"),
+    ("ops/restore_etcd", "restore etcd"),
+    ("ops/start_etcd", "recover"),
+    ("ops/upgrade_etcd", "etcd upgrade"),
+    ("ops/renew_certs", "certs renew"),
+    ("steps/join", "add-node"),
+    ("ops/add_node.rs", "add-node"),
+    ("ops/remove_node.rs", "remove-node"),
+    ("ops/patch", "patch"),
+    ("steps/remove", "remove-node"),
+    ("ops/replace_node", "replace-node"),
+    ("ops/upgrade", "upgrade"),
+    ("ops/recovery", "recover"),
 ];
 
 /// Pairs of operations of which each advises the other. A comment says why both hints never apply at once.
@@ -63,7 +65,11 @@ fn operations_point_at_each_other_only_in_different_situations() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/operations/src");
     let mut hints = BTreeSet::new();
     for (folder, command) in OPERATIONS {
-        for path in sources(&root.join(folder)) {
+        let place = root.join(folder);
+        for path in sources(&root)
+            .into_iter()
+            .filter(|path| path.starts_with(&place))
+        {
             if !path.to_string_lossy().ends_with("tests.rs") {
                 let source = fs::read_to_string(&path).expect("a source");
                 hints.extend(find_advised(&source).iter().map(|to| (*command, *to)));

@@ -17,6 +17,7 @@ mod hostile_answers;
 mod hostile_repository;
 mod init_import;
 mod inventory_vault;
+mod layers;
 mod losses;
 mod names;
 mod packaging;

@@ -9,8 +9,9 @@ use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{RemoteHost, holder, quote};
 use kopsrun_journal::LockHolder;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::status;
-use kopsrun_operations::node::{self, api};
+use kopsrun_operations::engine::groups;
+use kopsrun_operations::facts::etcd::status;
+use kopsrun_operations::facts::node::{self, api};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
@@ -38,7 +39,7 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
     if settings.api_down != ApiDown::RestartServices || settings.mode != HealMode::Act {
         return;
     }
-    if node::planes(site).is_empty() {
+    if groups::planes(site).is_empty() {
         tracing::warn!("`api_down` has no effect: the inventory has no control-plane node");
         return;
     }
@@ -68,7 +69,7 @@ async fn answers(site: &ClusterSite) -> bool {
 
 /// What was done, or why nothing is.
 async fn start_one(site: &ClusterSite) -> Result<String, String> {
-    let planes = node::planes(site);
+    let planes = groups::planes(site);
     let hosts = join_all(planes.iter().map(|host| find_stopped_parts(site, host))).await;
     let hosts: Vec<PlaneServices> = hosts.into_iter().flatten().collect();
     if hosts.len() * 2 <= planes.len() {

@@ -18,7 +18,7 @@ use futures::FutureExt;
 use kopsrun_cluster::kube::{EventRecorder, KubeClient};
 use kopsrun_journal::LockHolder;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::status;
+use kopsrun_operations::facts::etcd::status;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeMap;
 use std::io;

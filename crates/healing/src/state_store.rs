@@ -4,7 +4,7 @@
 use super::policy::{FleetState, HealingPause, IncidentPhase, NodeIncident};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{ConfigMap, KubeClient, KubeError, Node, WriteResult};
-use kopsrun_operations::node;
+use kopsrun_operations::facts::node;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

@@ -1,18 +1,28 @@
-//! Cluster operations: gates, a pure plan from facts, steps that can be repeated and undone, and the engine for them.
+//! Cluster operations: what is observed, a plan, steps that can be repeated and undone, and the driver for them.
+//!
+//! The folders import in one direction: [`reports`], [`ops`], [`steps`], [`tools`], [`facts`], [`engine`].
+//!
+//! ```
+//! use kopsrun_operations::OperationRequest;
+//! use kopsrun_operations::engine::RunMode;
+//! use kopsrun_operations::ops::replace_node::ReplaceOptions;
+//!
+//! let request = OperationRequest::from(ReplaceOptions {
+//!     node: "node4".to_owned(),
+//!     ..ReplaceOptions::default()
+//! });
+//! assert_eq!(request.command(), "replace-node");
+//! // `request.run(&cx)` carries it out. The run record keeps this, for `kopsrun resume`.
+//! assert_eq!(request.to_record(RunMode::default())["node"], "node4");
+//! ```
 
-pub mod backup;
-pub mod certs;
-pub mod checks;
-pub mod cluster;
-pub mod dashboard;
 pub mod engine;
-pub mod etcd;
-mod machine;
-pub mod node;
-pub mod recovery;
-mod request;
+pub mod facts;
+pub mod ops;
+pub mod reports;
 mod saved_files;
-pub mod tunnel;
+pub mod steps;
+pub mod tools;
 pub mod wording;
 
-pub use request::OperationRequest;
+pub use ops::request::OperationRequest;

@@ -3,7 +3,7 @@
 use super::schedule::{JobSchedule, MissedRunPolicy};
 use jiff::SignedDuration;
 use kopsrun_healing::settings::MaintenanceWindow;
-use kopsrun_operations::cluster::apply::COMMAND;
+use kopsrun_operations::ops::apply::COMMAND;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::path::PathBuf;

@@ -2,7 +2,8 @@
 
 use jiff::Timestamp;
 use kopsrun_backup::{BackupSet, DrillVerification};
-use kopsrun_operations::backup::backup_locations::{self, BackupLocations};
+use kopsrun_operations::engine::cluster_site::BackupLocations;
+use kopsrun_operations::tools::backup::backup_locations;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::auto_apply::InventoryCheckout;
 use jiff::Timestamp;
-use kopsrun_operations::cluster::apply::{self, ClusterDrift};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::ops::apply::{self, ClusterDrift};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,7 +20,7 @@ use kopsrun_healing::settings::HealSettings;
 use kopsrun_healing::state_store::HealingStateStore;
 use kopsrun_journal::{RunEvent, RunState, RunSummary};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::node;
+use kopsrun_operations::facts::node;
 use kopsrun_safe_types::foreign::JoinName;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;

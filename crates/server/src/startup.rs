@@ -28,10 +28,10 @@ use kopsrun_healing::leader_election::{
 };
 use kopsrun_healing::notify::{AuditLog, KIND};
 use kopsrun_journal::LockHolder;
-use kopsrun_operations::cluster::apply;
-use kopsrun_operations::cluster::name::guess_name;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::status;
+use kopsrun_operations::facts::etcd::status;
+use kopsrun_operations::facts::name::guess_name;
+use kopsrun_operations::ops::apply;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

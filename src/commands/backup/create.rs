@@ -7,8 +7,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::backup;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::tools::backup;
 use crate::operations::wording::count_of;
 use clap::Args;
 

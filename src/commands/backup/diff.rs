@@ -9,7 +9,7 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cluster::etcd::kube_object;
 use crate::language::value::Value;
 use crate::language::yaml::to_nice_yaml;
-use crate::operations::backup::inspect_backup;
+use crate::operations::tools::backup::inspect_backup;
 use crate::output::table::TextTable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -11,7 +11,7 @@ use crate::commands::util::lab;
 use crate::journal::{EventSink, MessageLevel, RunEvent};
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::node;
+use crate::operations::engine::groups;
 use jiff::Timestamp;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ impl<'a> FullDrill<'a> {
         })?;
         let in_set = |host: &str| set.manifest.node(host).is_some();
         Ok(Self {
-            hosts: choose_hosts(&node::planes(site), &node::workers(site), in_set),
+            hosts: choose_hosts(&groups::planes(site), &groups::workers(site), in_set),
             script: lab::unpack_script(context)?,
             set,
             operation,
@@ -201,7 +201,7 @@ impl<'a> FullDrill<'a> {
 }
 
 fn declared_bundle(site: &ClusterSite) -> Option<PathBuf> {
-    let host = node::planes(site).into_iter().next()?;
+    let host = groups::planes(site).into_iter().next()?;
     let named = (site.variable)(&host, "kube_bundle").filter(|path| !path.is_empty())?;
     Some(Path::new(&(site.variable)(&host, "inventory_dir")?).join(named))
 }

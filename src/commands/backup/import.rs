@@ -7,7 +7,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::operations::etcd::snapshot;
+use crate::operations::tools::backup::snapshot;
 use clap::Args;
 use std::path::PathBuf;
 

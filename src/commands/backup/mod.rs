@@ -24,10 +24,11 @@ use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, RecordedRun, RunEnd, RunEvent};
 use crate::language::inventory::UnknownNamePolicy;
 use crate::language::source_location::Diagnostic;
-use crate::operations::backup::backup_locations::{self, BackupLocations};
-use crate::operations::certs::backup_certs;
 use crate::operations::engine;
+use crate::operations::engine::cluster_site::BackupLocations;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::tools::backup::backup_locations;
+use crate::operations::tools::backup_certs;
 use crate::operations::wording::count_of;
 use clap::{Args, Subcommand};
 

@@ -9,7 +9,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::backup::prune::{self, PrunePlan, PruneResult};
+use crate::operations::tools::backup::prune::{self, PrunePlan, PruneResult};
 use crate::output::table::TextTable;
 use clap::Args;
 

@@ -6,8 +6,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::backup::backup_locations;
-use crate::operations::etcd::snapshot::{self, SnapshotVerdict};
+use crate::operations::tools::backup::backup_locations;
+use crate::operations::tools::backup::snapshot::{self, SnapshotVerdict};
 use clap::Args;
 
 /// Check backup sets against their recorded checksums

@@ -6,8 +6,8 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::certs::check_certs;
-use crate::operations::certs::list_certs;
+use crate::operations::facts::certs::list_certs;
+use crate::operations::reports::check_certs;
 use clap::Args;
 
 const EXAMPLES: &str = "\

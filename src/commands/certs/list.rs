@@ -9,7 +9,7 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::group_by_cause;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::certs::list_certs::{
+use crate::operations::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
 use crate::operations::wording::count_of;

@@ -4,8 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::certs::renew::{CertificateUse, RenewOptions};
 use crate::operations::engine::RunMode;
+use crate::operations::ops::renew_certs::{CertificateUse, RenewOptions};
 use clap::{Args, ValueEnum};
 
 const EXAMPLES: &str = "\

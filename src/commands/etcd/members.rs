@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::operations::engine::RunMode;
-use crate::operations::etcd::members::MemberChange;
+use crate::operations::steps::members::MemberChange;
 use clap::Args;
 
 /// What every change takes.

@@ -8,7 +8,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::journal::{EventSink, RunEnd, RunEvent};
-use crate::operations::etcd::snapshot;
+use crate::operations::tools::backup::snapshot;
 use crate::operations::wording::count_of;
 use clap::Args;
 

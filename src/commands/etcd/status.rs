@@ -10,8 +10,8 @@ use crate::cli::slow_hosts;
 use crate::cluster::common_cause::describe_causes;
 use crate::cluster::{ClusterView, MemberHealth, ObservedMember};
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::etcd::members;
-use crate::operations::etcd::status::{self, EtcdStatus};
+use crate::operations::facts::etcd::status::{self, EtcdStatus};
+use crate::operations::steps::members;
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
@@ -68,7 +68,7 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
         };
         match context.format {
             OutputFormat::Json => {
-                context.print_json(&to_json(&status, args.failures, hashes.as_ref())?)?
+                context.print_json(&to_json(&status, args.failures, hashes.as_ref())?)?;
             }
             OutputFormat::Text => {
                 let mut report = draw(&status, context.verbosity > 0);

@@ -19,7 +19,8 @@ use crate::healing::{
 };
 use crate::journal::{LockHolder, RunMeta};
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::node;
+use crate::operations::engine::groups;
+use crate::operations::facts::node;
 use crate::output::table::TextTable;
 use crate::secret::Secret;
 use serde_json::{Value, json};
@@ -263,7 +264,7 @@ async fn start_healer(
 
 /// Through the control plane's hosts, with a kubeconfig, or as a pod of the cluster.
 pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
-    if site.kubeconfig.is_some() || !node::planes(site).is_empty() {
+    if site.kubeconfig.is_some() || !groups::planes(site).is_empty() {
         return Ok(node::open(site).await?);
     }
     KubeClient::in_cluster().await.map_err(|error| {

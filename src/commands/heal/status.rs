@@ -13,7 +13,7 @@ use crate::healing::policy::{
     FleetState, HealRequest, HealingPause as Written, IncidentPhase, PauseScope,
 };
 use crate::healing::state_store::{HealingStateStore, HealingStatus as Found};
-use crate::operations::node;
+use crate::operations::facts::node;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 use crate::output::table::TextTable;

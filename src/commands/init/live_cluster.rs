@@ -11,7 +11,9 @@ use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
 use crate::language::value::Value;
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::{checks::discover, etcd, node};
+use crate::operations::engine::groups;
+use crate::operations::facts::node;
+use crate::operations::reports::discover;
 use std::sync::Arc;
 
 const USE_HOST: &str = "or read the cluster over SSH: kopsrun init --host ADDRESS -u USER";
@@ -61,7 +63,7 @@ pub(super) fn read_through_kubeconfig(
 
 /// Otherwise the inventory would lack the etcd members, and be in the way of a second try. Managed clusters have no such nodes.
 fn require_control_plane(site: &ClusterSite, logins: &HostLogins) -> Result<(), CliFailure> {
-    let planes = node::planes(site);
+    let planes = groups::planes(site);
     let errors: Option<Vec<_>> = planes.iter().map(|host| logins.error(host)).collect();
     let Some(first) = errors.as_ref().and_then(|errors| errors.first()) else {
         return Ok(());
@@ -139,8 +141,8 @@ fn temporary_site(
         let vars = vars.map(|(name, text)| ((*name).to_owned(), Value::name(text)));
         inventory.add_host(&machine.name, vars.collect())?;
         if machine.plane {
-            inventory.add_to_group(node::PLANES[0], &machine.name)?;
-            inventory.add_to_group(etcd::GROUP, &machine.name)?;
+            inventory.add_to_group(groups::PLANES[0], &machine.name)?;
+            inventory.add_to_group(groups::GROUP, &machine.name)?;
         }
     }
     args.operation

@@ -2,8 +2,8 @@
 
 use super::logins::{self, HostLogins};
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::engine::groups;
 use crate::operations::wording::count_of;
-use crate::operations::{etcd, node};
 
 /// More names than these are counted.
 const NAMES: usize = 6;
@@ -18,10 +18,13 @@ pub(super) fn text(
     let hosts = site.inventory.hosts();
     let mut text = format!("{file}: {}, from {from}\n", count_of(hosts.len(), "host"));
     let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<15}{value}\n"));
-    let members = site.inventory.group_hosts(etcd::GROUP).unwrap_or_default();
-    line("control plane", &list_names(&node::planes(site)));
+    let members = site
+        .inventory
+        .group_hosts(groups::GROUP)
+        .unwrap_or_default();
+    line("control plane", &list_names(&groups::planes(site)));
     line("etcd", &list_names(&members));
-    line("workers", &list_names(&node::workers(site)));
+    line("workers", &list_names(&groups::workers(site)));
     let provisioner = hosts
         .first()
         .and_then(|host| (site.variable)(host, "provisioner"));

@@ -7,7 +7,9 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::slow_hosts;
 use crate::journal::RunMeta;
-use crate::operations::node::{self, maintenance_cordon, parse_labels};
+use crate::operations::facts::node::{self, parse_labels};
+use crate::operations::steps::maintenance_cordon;
+use crate::operations::steps::taints::retaint;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -104,7 +106,7 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
         let all = kube.nodes().await.map_err(kube_failure)?;
         let node = node::require_node(&site, &all, &args.node)?;
         let change = |now: &[_]| parse_labels::taints(now, &args.taints);
-        let taints = node::retaint(&kube, node::name(node), change).await?;
+        let taints = retaint(&kube, node::name(node), change).await?;
         let each = taints.iter().map(ToString::to_string).collect::<Vec<_>>();
         let now = match each.as_slice() {
             [] => "no taints".to_owned(),

@@ -7,9 +7,9 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::backup::backup_locations;
 use crate::operations::engine::RunMode;
-use crate::operations::etcd::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
+use crate::operations::ops::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
+use crate::operations::tools::backup::backup_locations;
 use clap::Args;
 use std::path::PathBuf;
 

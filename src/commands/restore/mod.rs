@@ -11,8 +11,8 @@ use crate::cli::run_record;
 use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::backup::backup_locations;
-use crate::operations::certs::backup_certs::{self, RestoreCertsOptions as Wanted, RestoreFailure};
+use crate::operations::tools::backup::backup_locations;
+use crate::operations::tools::backup_certs::{self, RestoreCertsOptions as Wanted, RestoreFailure};
 use crate::operations::wording::count_of;
 use clap::{Args, Subcommand};
 

@@ -43,7 +43,7 @@ pub(super) fn run(args: &EjectArgs, context: &CommandContext) -> Result<u8, CliF
                 text += &format!(
                     "{name}: kept, because you have edited it. The built-in file has changed since. \
                  Move yours away, eject again, and repeat your edit.\n"
-                )
+                );
             }
         }
     }

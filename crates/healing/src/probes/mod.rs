@@ -18,11 +18,12 @@ use kopsrun_cluster::pki::{port_certificate, reissue::IssuedCertificate};
 use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost};
 use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
 use kopsrun_language::inventory::UnknownNamePolicy;
-use kopsrun_operations::checks::cluster_status::etcd_hosts;
 use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::members;
-use kopsrun_operations::node;
+use kopsrun_operations::engine::groups;
+use kopsrun_operations::engine::groups::etcd_hosts;
+use kopsrun_operations::facts::node;
+use kopsrun_operations::steps::members;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -322,7 +323,7 @@ impl NodeProber {
         member: Option<&Member>,
     ) -> NodeObservation {
         let node = watched.node.as_ref();
-        let planes = node::planes(&self.site);
+        let planes = groups::planes(&self.site);
         let plane = watched
             .host
             .as_ref()

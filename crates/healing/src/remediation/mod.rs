@@ -16,8 +16,10 @@ use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::NullSink;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::{StepFailure, WaitControl};
-use kopsrun_operations::node::{self, parse_labels as written};
-use kopsrun_operations::{etcd::members, etcd::status, node::drain};
+use kopsrun_operations::facts::etcd::status;
+use kopsrun_operations::facts::node::{self, parse_labels as written};
+use kopsrun_operations::steps::taints::retaint;
+use kopsrun_operations::steps::{drain, members};
 use replace_machine::retry_until_stored;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,7 +128,7 @@ impl Remediator {
         }
         if let Some(taint) = &ours.taint {
             let taint = [taint.clone()];
-            node::retaint(kube, sick_node.name, |now| written::taints(now, &taint)).await?;
+            retaint(kube, sick_node.name, |now| written::taints(now, &taint)).await?;
         }
         Ok(node)
     }
@@ -223,7 +225,7 @@ impl Remediator {
             let others = now.iter().filter(|one| one.to_string() != *taint);
             Ok(others.cloned().collect())
         };
-        let left = node::retaint(&self.healing_store.kube, name, others).await;
+        let left = retaint(&self.healing_store.kube, name, others).await;
         left.map(drop)
     }
 

@@ -1,6 +1,5 @@
 //! What an operation works with: the inventory, the ways to its hosts, where records and backups lie, and the person.
 
-use crate::backup::backup_locations::BackupLocations;
 use crate::engine::StepFailure;
 use crate::engine::playbook_path::StepFiles;
 use kopsrun_backup::DecryptionKeys;
@@ -58,7 +57,7 @@ pub struct ClusterSite {
     pub runs: PathBuf,
     pub locks: PathBuf,
     pub backups: SetDirectory,
-    pub schedules: crate::backup::schedule::JobDirectory,
+    pub schedules: crate::engine::cluster_site::JobDirectory,
     /// Where copies of backup sets lie.
     pub stores: Vec<Arc<dyn BackupStore>>,
     /// A kubeconfig of this machine, instead of the way through the control plane's hosts.
@@ -187,8 +186,9 @@ impl ClusterSite {
 
     /// From a host's name to its roles. The inventory alone decides them.
     pub fn roles(&self) -> impl Fn(&str) -> HostRoles + Sync + use<> {
-        let planes = BTreeSet::from_iter(crate::node::planes(self));
-        let members = BTreeSet::from_iter(crate::etcd::list_group(self).unwrap_or_default());
+        let planes = BTreeSet::from_iter(crate::engine::groups::planes(self));
+        let members =
+            BTreeSet::from_iter(crate::engine::groups::list_group(self).unwrap_or_default());
         move |host| HostRoles {
             control_plane: planes.contains(host),
             etcd: members.contains(host),
@@ -226,3 +226,15 @@ impl From<LinkFailure> for StepFailure {
         }
     }
 }
+
+/// Where sets lie.
+#[derive(Clone)]
+pub struct BackupLocations {
+    /// The directory of backups: sets are made here, and restored from here.
+    pub here: SetDirectory,
+    pub stores: Vec<Arc<dyn BackupStore>>,
+}
+
+/// Jobs below one directory.
+#[derive(Debug, Clone)]
+pub struct JobDirectory(pub PathBuf);

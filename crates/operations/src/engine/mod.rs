@@ -4,9 +4,10 @@
 //! was half-way is run again. The record is for people, and for undoing what a process before this one did.
 
 pub mod cluster_site;
-pub(crate) mod driver;
 pub mod first_answers;
+pub mod groups;
 pub mod hooks;
+pub mod host_files;
 pub(crate) mod intents;
 pub(crate) mod locks;
 mod no_access;

@@ -2,11 +2,10 @@
 //!
 //! It needs neither a quorum nor an API server, and stays the same over a restore.
 
-use crate::certs::list_certs;
-use crate::checks::cluster_status;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
+use crate::engine::{groups, host_files};
 use kopsrun_backup::ClusterFingerprint;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::AUTHORITIES;
@@ -36,7 +35,7 @@ pub(crate) struct RunIdentity {
 impl RunIdentity {
     /// From the etcd and control-plane hosts that answer.
     pub(crate) async fn read_from_hosts(site: &ClusterSite) -> Self {
-        let questions: Vec<_> = cluster_status::servers(site)
+        let questions: Vec<_> = groups::servers(site)
             .into_iter()
             .map(|host| Self::read_from_host(site.clone(), host))
             .collect();
@@ -65,7 +64,7 @@ impl RunIdentity {
 
     async fn read_from_host(site: ClusterSite, host: String) -> Option<Self> {
         let remote = site.host(&host).await.ok()?;
-        let files = list_certs::files(&remote, &[AUTHORITIES, &[MACHINE_ID]].concat()).await;
+        let files = host_files::files(&remote, &[AUTHORITIES, &[MACHINE_ID]].concat()).await;
         let files = files.ok()?;
         let keys: Vec<String> = AUTHORITIES
             .iter()

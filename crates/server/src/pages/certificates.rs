@@ -5,7 +5,9 @@ use super::request::PageRequest;
 use axum::response::Response;
 use indexmap::IndexMap;
 use jiff::Timestamp;
-use kopsrun_operations::certs::list_certs::{CertificateLine as Certificate, CertificateState};
+use kopsrun_operations::facts::certs::list_certs::{
+    CertificateLine as Certificate, CertificateState,
+};
 use minijinja::context;
 use minijinja::value::Serde;
 use serde::Serialize;

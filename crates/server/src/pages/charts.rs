@@ -1,7 +1,7 @@
 //! Drawings: where things are put. The templates have the shapes.
 
 use crate::run_details::StepDetails;
-use kopsrun_operations::certs::list_certs::CertificateLine;
+use kopsrun_operations::facts::certs::list_certs::CertificateLine;
 use serde::Serialize;
 
 /// What etcd can lose after each step of a plan.

@@ -2,7 +2,7 @@
 
 use super::request::PageRequest;
 use axum::response::Response;
-use kopsrun_operations::cluster::apply::COMMAND;
+use kopsrun_operations::ops::apply::COMMAND;
 use minijinja::context;
 use minijinja::value::Serde;
 

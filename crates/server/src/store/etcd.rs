@@ -4,7 +4,7 @@ use super::ScheduleStore;
 use futures::future::{BoxFuture, FutureExt};
 use kopsrun_cluster::{EtcdCluster, EtcdError};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::status;
+use kopsrun_operations::facts::etcd::status;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 

@@ -2,7 +2,7 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::operations::backup::schedule::{SystemdUnit, UNITS};
+use crate::operations::tools::backup::schedule::{SystemdUnit, UNITS};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

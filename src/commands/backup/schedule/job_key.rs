@@ -6,7 +6,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::encryption_args::KeyChoice;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::stderr_progress::StderrProgress;
-use crate::operations::backup::schedule::ScheduledJob;
+use crate::operations::tools::backup::schedule::ScheduledJob;
 
 /// The name of the controller's key, if the job uses that one.
 pub(super) fn settle_key(

@@ -10,9 +10,10 @@ use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::backup::schedule::{
-    self, CalendarTiming, JobAccount, JobDirectory, PodOptions, ScheduledJob, SystemdUnit, UNITS,
-    cronjob, crontab, unit_names,
+use crate::operations::engine::cluster_site::JobDirectory;
+use crate::operations::tools::backup::schedule::{
+    self, CalendarTiming, JobAccount, PodOptions, ScheduledJob, SystemdUnit, UNITS, cronjob,
+    crontab, unit_names,
 };
 use crate::output::table::TextTable;
 use clap::{Args, Subcommand, ValueEnum};

@@ -1,0 +1,72 @@
+//! Which hosts the inventory gives which role.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use std::collections::BTreeSet;
+
+/// The groups whose hosts run the control plane: kubespray's, and its older names.
+pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
+
+/// The same for nodes that take pods.
+pub(crate) const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
+
+/// Hosts of the control plane, as the inventory has them.
+pub fn planes(site: &ClusterSite) -> Vec<String> {
+    hosts_of(site, &PLANES)
+}
+
+/// Hosts that take pods, as the inventory has them: some may be of the control plane too.
+pub fn workers(site: &ClusterSite) -> Vec<String> {
+    hosts_of(site, &WORKERS)
+}
+
+/// Hosts that are meant to be nodes of either kind, each once.
+pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
+    planes(site).into_iter().chain(workers(site)).collect()
+}
+
+fn hosts_of(site: &ClusterSite, groups: &[&str]) -> Vec<String> {
+    let groups = groups.iter().filter_map(|g| site.inventory.group_hosts(g));
+    let mut hosts: Vec<String> = groups.flatten().map(|host| host.to_string()).collect();
+    // Inventories that were migrated list a host under the old and the new name.
+    let mut seen = BTreeSet::new();
+    hosts.retain(|host| seen.insert(host.clone()));
+    hosts
+}
+
+/// The group of the inventory whose hosts run etcd.
+pub const GROUP: &str = "etcd";
+
+/// By the inventory.
+pub(crate) fn is_member(site: &ClusterSite, host: &str) -> bool {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    group.iter().any(|member| member.as_ref() == host)
+}
+
+/// The hosts of the group: at least one.
+pub(crate) fn list_group(site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    if group.is_empty() {
+        return Err(StepFailure::new(format!(
+            "the inventory has no group '{GROUP}' with hosts in it"
+        )));
+    }
+    Ok(group.iter().map(ToString::to_string).collect())
+}
+
+/// Hosts whose certificates nobody renews by himself: those of the control plane and of etcd.
+pub fn servers(site: &ClusterSite) -> Vec<String> {
+    let mut hosts = planes(site);
+    for host in etcd_hosts(site) {
+        if !hosts.contains(&host) {
+            hosts.push(host);
+        }
+    }
+    hosts
+}
+
+/// Hosts through which etcd is reached.
+pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    group.iter().map(ToString::to_string).collect()
+}

@@ -1,0 +1,107 @@
+//! The addresses of a control-plane node that leaves, and the one that takes their place.
+
+use super::{is_ready, names_of};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::machine::read_machine;
+use crate::facts::urls::{host_and_port, url_host};
+use crate::facts::{control_plane, node};
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::pki::port_certificate;
+use std::collections::BTreeSet;
+
+/// A control-plane node whose address leaves.
+#[derive(Clone, Copy)]
+pub(crate) struct LeavingPlane<'a> {
+    pub(crate) host: &'a str,
+    /// Where the host stays in the inventory with another address: those that it had. Else empty.
+    pub(crate) former: &'a BTreeSet<String>,
+}
+
+impl<'a> LeavingPlane<'a> {
+    pub(crate) fn with_all_addresses(host: &'a str) -> Self {
+        static NONE: BTreeSet<String> = BTreeSet::new();
+        Self {
+            host,
+            former: &NONE,
+        }
+    }
+
+    pub(crate) fn names(self, site: &ClusterSite) -> BTreeSet<String> {
+        match self.former.is_empty() {
+            true => names_of(site, self.host),
+            false => self.former.clone(),
+        }
+    }
+}
+
+/// The names of a host that leaves, and the address that takes their place.
+pub(crate) struct EndpointChange {
+    pub(crate) old: BTreeSet<String>,
+    pub(crate) new: String,
+}
+
+impl EndpointChange {
+    /// To the first other control-plane node whose API server is ready and has a certificate for its address. None: there is none.
+    pub(crate) async fn away_from(site: &ClusterSite, leaving: LeavingPlane<'_>) -> Option<Self> {
+        for host in groups::planes(site)
+            .into_iter()
+            .filter(|host| host != leaving.host)
+        {
+            if let Some(new) = node::address(site, &host)
+                && let Ok(remote) = site.host(&host).await
+                && let Ok(machine) = read_machine(&remote).await
+                && let Some((_, port)) = control_plane::api_address(&machine)
+                && is_ready(&remote, &new, port).await
+                && let Some(shown) = port_certificate::server_certificate(&remote, &new, port).await
+                && CertificateInfo::der(&shown)
+                    .is_some_and(|certificate| certificate.covers_host(&new))
+            {
+                return Some(Self {
+                    old: leaving.names(site),
+                    new,
+                });
+            }
+        }
+        None
+    }
+
+    /// A kubeconfig, or kubeadm's configuration, with the new address.
+    pub(crate) fn apply(&self, text: &str) -> String {
+        text.split_inclusive('\n')
+            .map(|line| {
+                self.with_host(line, &["server:", "controlPlaneEndpoint:"], &self.new)
+                    .unwrap_or_else(|| line.to_owned())
+            })
+            .collect()
+    }
+
+    /// The line with another host, if it is one of these keys and the old host.
+    pub(crate) fn with_host(&self, line: &str, keys: &[&str], new: &str) -> Option<String> {
+        let value = keys
+            .iter()
+            .find_map(|key| line.trim_start().strip_prefix(key))?;
+        let (host, _) = host_and_port(value.trim().trim_matches(['"', '\'']))
+            .filter(|(host, _)| self.old.contains(host))?;
+        let (before, after) = line.rsplit_once(&url_host(&host))?;
+        Some(format!("{before}{}{after}", url_host(new)))
+    }
+
+    /// kubeadm writes the API servers' flags from its list of external etcd members at each upgrade.
+    pub(crate) fn with_etcd_member(&self, text: &str, successor: Option<&str>) -> String {
+        let line = |line: &str| match self.with_host(
+            line,
+            &["- https://"],
+            successor.unwrap_or(&self.new),
+        ) {
+            Some(new) if successor.is_none() || new != line && text.contains(&new) => {
+                match text.matches("- https://").count() {
+                    1 => line.to_owned(),
+                    _ => String::new(),
+                }
+            }
+            new => new.unwrap_or_else(|| line.to_owned()),
+        };
+        text.split_inclusive('\n').map(line).collect()
+    }
+}

@@ -1,0 +1,318 @@
+//! Whether certificates serve a member of etcd at its addresses: what `certs check` shows, and what `replace-node` asks of
+//! those that it puts in place, before it changes anything.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups::GROUP;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_backup::find_certificates::{KeyState, key_of};
+use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::pki::chain::build_chain;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// A member that is replaced should live longer than this with its certificates.
+pub(crate) const LEAST: SignedDuration = SignedDuration::from_hours(24);
+/// Variables of the inventory that name addresses of a member.
+const ADDRESSES: &[&str] = &["etcd_access_address", "etcd_address", "access_ip", "ip"];
+
+/// Clients and peers each have their own certificate, key and CAs.
+const KINDS: [&str; 2] = ["", "PEER_"];
+
+/// The CAs that a running member trusts, for each of [`KINDS`].
+#[derive(Debug, Default)]
+pub(crate) struct LiveAuthorities(BTreeMap<&'static str, Vec<IssuedCertificate>>);
+
+impl LiveAuthorities {
+    pub(crate) async fn read(
+        host_access: &dyn HostAccess,
+        settings: &EtcdSettings,
+    ) -> Result<Self, StepFailure> {
+        let mut live = Self::default();
+        for kind in KINDS {
+            let Some(path) = settings.get(&format!("{kind}TRUSTED_CA_FILE")) else {
+                continue;
+            };
+            let content = host_access.read(path).await;
+            let content =
+                content.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
+            live.0
+                .extend(content.map(|pem| (kind, IssuedCertificate::read_all(pem.expose()))));
+        }
+        Ok(live)
+    }
+}
+
+/// The verdict on one file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct FileVerdict {
+    pub path: String,
+    pub sans: Vec<String>,
+    /// What is wrong with it; empty: nothing.
+    pub wrong: Vec<String>,
+    /// There is no such file.
+    #[serde(skip)]
+    pub absent: bool,
+}
+
+/// A certificate, what belongs to it, and the names that others call its owner by.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct WantedCertificate {
+    path: String,
+    key: Option<String>,
+    authority: Option<String>,
+    /// What its settings begin with: one of [`KINDS`].
+    kind: &'static str,
+    names: BTreeSet<String>,
+}
+
+/// What lies at the paths of a [`WantedCertificate`].
+#[derive(Debug, Default)]
+struct CertificateFiles {
+    certificate: Option<CertificateInfo>,
+    /// The trusted CA in which its chain ends; without a chain, the first that is trusted.
+    authority: Option<CertificateInfo>,
+    /// The CAs of its chain below that one.
+    intermediates: Vec<CertificateInfo>,
+    key: Option<KeyState>,
+    /// It has a chain to a trusted CA.
+    signed: bool,
+    /// The running members trust other CAs.
+    is_foreign: bool,
+}
+
+impl CertificateFiles {
+    fn parse(
+        pem: &[u8],
+        key: Option<&[u8]>,
+        bundle: &[u8],
+        live: Option<&[IssuedCertificate]>,
+    ) -> Self {
+        let now = Timestamp::now();
+        let [presented, trusted] = [pem, bundle].map(IssuedCertificate::read_all);
+        let chain = build_chain(&presented, &trusted, now);
+        let above = chain.iter().flatten();
+        let mut above = Vec::from_iter(above.filter_map(|ca| CertificateInfo::der(&ca.der)));
+        let is_foreign = |live: &[IssuedCertificate]| match chain {
+            Some(_) => build_chain(&presented, live, now).is_none(),
+            None => !trusted.iter().any(|ca| live.contains(ca)),
+        };
+        Self {
+            certificate: CertificateInfo::read(pem),
+            key: key.map(|key| key_of(pem, key)),
+            signed: chain.is_some(),
+            is_foreign: live.is_some_and(is_foreign),
+            authority: above.pop().or_else(|| CertificateInfo::read(bundle)),
+            intermediates: above,
+        }
+    }
+}
+
+/// Addresses of a node as the inventory has them. Behind a bastion or a load balancer, that of SSH is another's.
+pub(crate) fn addresses(site: &ClusterSite, node: &str) -> BTreeSet<String> {
+    let told = |names: &[&str]| -> BTreeSet<String> {
+        let texts = names.iter().filter_map(|name| (site.variable)(node, name));
+        texts
+            .filter(|text| text.parse::<IpAddr>().is_ok())
+            .collect()
+    };
+    match told(ADDRESSES) {
+        none if none.is_empty() => told(&["ansible_host"]),
+        told => told,
+    }
+}
+
+/// The CAs that the others trust now: of the first other host of the group that can be read.
+pub(crate) async fn live_authorities(site: &ClusterSite, node: &str) -> LiveAuthorities {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    for other in group.iter().filter(|host| host.as_ref() != node) {
+        if let Ok(remote) = site.host(other).await
+            && let Ok(Some(settings)) = etcd_settings::settings(&remote).await
+            && let Ok(live) = LiveAuthorities::read(&remote, &settings).await
+            && !live.0.is_empty()
+        {
+            return live;
+        }
+    }
+    LiveAuthorities::default()
+}
+
+/// By the path of each certificate that these settings name: the names and addresses that it has to carry.
+pub(crate) fn required_names(settings: &EtcdSettings) -> BTreeMap<String, BTreeSet<String>> {
+    let all = required_certificates(settings, &BTreeSet::new());
+    let mut names: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for wanted in all {
+        names.entry(wanted.path).or_default().extend(wanted.names);
+    }
+    names
+}
+
+/// Judge the certificates that these settings name, as they are behind `host_access`.
+pub(crate) async fn check_member_certificates(
+    host_access: &dyn HostAccess,
+    settings: &EtcdSettings,
+    addresses: &BTreeSet<String>,
+    live: &LiveAuthorities,
+) -> Result<Vec<FileVerdict>, StepFailure> {
+    let mut verdicts = Vec::new();
+    for wanted in required_certificates(settings, addresses) {
+        let there = read_certificate(host_access, &wanted, live).await?;
+        verdicts.push(check_file(&wanted, &there, Timestamp::now()));
+    }
+    Ok(verdicts)
+}
+
+async fn read_certificate(
+    host_access: &dyn HostAccess,
+    wanted: &WantedCertificate,
+    live: &LiveAuthorities,
+) -> Result<CertificateFiles, StepFailure> {
+    let read = async |path: Option<&String>| match path {
+        Some(path) => host_access
+            .read(path)
+            .await
+            .map_err(|error| StepFailure::from_host_io(host_access.host(), error)),
+        None => Ok(None),
+    };
+    let Some(certificate) = read(Some(&wanted.path)).await? else {
+        return Ok(CertificateFiles::default());
+    };
+    let authority = read(wanted.authority.as_ref()).await?;
+    let key = read(wanted.key.as_ref()).await?;
+    Ok(CertificateFiles::parse(
+        certificate.expose(),
+        key.as_ref().map(|key| key.expose().as_slice()),
+        authority
+            .as_ref()
+            .map_or(&[][..], |bundle| bundle.expose().as_slice()),
+        live.0.get(wanted.kind).map(Vec::as_slice),
+    ))
+}
+
+/// Certificates for clients and for peers; one file for both, as kubespray has it, is asked for all.
+fn required_certificates(
+    settings: &EtcdSettings,
+    addresses: &BTreeSet<String>,
+) -> Vec<WantedCertificate> {
+    let kinds = KINDS
+        .into_iter()
+        .zip([settings.client_urls(), settings.peer_urls()]);
+    let mut all: Vec<WantedCertificate> = Vec::new();
+    for (kind, urls) in kinds {
+        let file = |name: &str| {
+            settings
+                .get(&format!("{kind}{name}_FILE"))
+                .map(str::to_owned)
+        };
+        let Some(path) = file("CERT") else { continue };
+        let hosts = urls
+            .iter()
+            .map(|url| etcd_settings::host_of(url).to_owned());
+        let mut names: BTreeSet<String> = hosts.collect();
+        // A member that is called only by names needs no address.
+        if names.is_empty() || names.iter().any(|name| name.parse::<IpAddr>().is_ok()) {
+            names.extend(addresses.iter().cloned());
+            // So does the API server beside it come.
+            if kind.is_empty() {
+                names.insert("127.0.0.1".to_owned());
+            }
+        }
+        let authority = file("TRUSTED_CA");
+        match all
+            .iter_mut()
+            .find(|one| one.path == path && one.authority == authority)
+        {
+            Some(both) => both.names.extend(names),
+            None => all.push(WantedCertificate {
+                path,
+                key: file("KEY"),
+                authority,
+                kind,
+                names,
+            }),
+        }
+    }
+    all
+}
+
+fn check_file(wanted: &WantedCertificate, there: &CertificateFiles, now: Timestamp) -> FileVerdict {
+    let Some(info) = &there.certificate else {
+        return FileVerdict {
+            path: wanted.path.clone(),
+            sans: Vec::new(),
+            wrong: vec!["the file is missing".to_owned()],
+            absent: true,
+        };
+    };
+    let mut wrong: Vec<String> = faults(info, &wanted.names, now);
+    match (&wanted.key, there.key) {
+        (Some(path), None) => wrong.push(format!("its key {path} is missing")),
+        (Some(path), Some(KeyState::Mismatch | KeyState::None)) => {
+            wrong.push(format!("the key {path} doesn't match it"));
+        }
+        _ => {}
+    }
+    match (&wanted.authority, &there.authority) {
+        (Some(path), None) => wrong.push(format!("its CA {path} is missing")),
+        (Some(path), Some(authority)) => {
+            if !there.signed {
+                wrong.push(format!(
+                    "it was signed by '{}', not by the CA in {path} ('{}')",
+                    info.issuer, authority.subject
+                ));
+            }
+            if let Some(fault) = expiry_warning(authority, now) {
+                wrong.push(format!("its CA {path}: {fault}"));
+            }
+            for ca in &there.intermediates {
+                let fault = expiry_warning(ca, now);
+                wrong.extend(fault.map(|fault| format!("its CA '{}': {fault}", ca.subject)));
+            }
+            if there.is_foreign {
+                wrong.push(format!("{path} is not the CA that the cluster uses now"));
+            }
+        }
+        (None, _) => {}
+    }
+    FileVerdict {
+        path: wanted.path.clone(),
+        sans: info.sans.clone(),
+        wrong,
+        absent: false,
+    }
+}
+
+/// Names that a certificate lacks, and its end when it is near.
+pub(crate) fn faults(
+    info: &CertificateInfo,
+    names: &BTreeSet<String>,
+    now: Timestamp,
+) -> Vec<String> {
+    let lacking = names.iter().filter(|name| !info.covers_host(name));
+    let lacking: Vec<&str> = lacking.map(String::as_str).collect();
+    let names = (!lacking.is_empty()).then(|| {
+        format!(
+            "it is not issued for {}, only for {}",
+            lacking.join(", "),
+            info.sans.join(", ")
+        )
+    });
+    names.into_iter().chain(expiry_warning(info, now)).collect()
+}
+
+fn expiry_warning(info: &CertificateInfo, now: Timestamp) -> Option<String> {
+    let day = info.not_after.strftime("%F");
+    match info.not_after {
+        end if end < now => Some(format!("it expired on {day}")),
+        end if end < now + LEAST => Some(format!("it expires on {day}")),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+#[path = "etcd_member_certs_tests.rs"]
+mod tests;

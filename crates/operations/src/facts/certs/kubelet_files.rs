@@ -1,0 +1,22 @@
+//! Where a kubelet keeps its certificates, and which of them it uses.
+
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
+use std::collections::BTreeMap;
+
+pub(crate) const DIRECTORY: &str = "/var/lib/kubelet/pki";
+const CLIENT: &str = "/var/lib/kubelet/pki/kubelet-client-";
+const SERVER: &str = "/var/lib/kubelet/pki/kubelet-server-";
+
+/// The file, or the entry of a kubeconfig, holds the certificate with which a kubelet logs in.
+pub(crate) fn is_client_certificate(place: &str) -> bool {
+    let entry = place.strip_prefix(KUBELET_KUBECONFIG);
+    place.starts_with(CLIENT) || matches!(entry, Some("" | "#client-certificate-data"))
+}
+
+/// A kubelet keeps every certificate that it ever had, and a link to the one that counts.
+pub(crate) fn is_superseded(path: &str, links: &BTreeMap<String, String>) -> bool {
+    [CLIENT, SERVER].iter().any(|prefix| {
+        let current = format!("{prefix}current.pem");
+        path.starts_with(prefix) && path != links.get(&current).unwrap_or(&current)
+    })
+}

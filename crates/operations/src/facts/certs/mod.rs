@@ -1,0 +1,8 @@
+//! Certificates of nodes: list, check, back up, renew.
+
+pub(crate) mod etcd_files;
+pub(crate) mod etcd_member_certs;
+pub(crate) mod kubelet_files;
+pub mod list_certs;
+#[cfg(test)]
+pub(crate) mod test_pki;

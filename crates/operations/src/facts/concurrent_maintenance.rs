@@ -1,0 +1,190 @@
+//! Who else works on the nodes. Two at once take down together what each of them alone would have left standing.
+
+use crate::engine::StepFailure;
+use crate::facts::node;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::kube::{KubeClient, Node, cordoned_by, taints};
+use serde_json::Value;
+
+/// The lock of kured, which restarts machines: an annotation of its DaemonSet, for one machine or for several.
+const KURED: &str = "weave.works/kured-node-lock";
+/// Cluster API's name for the machine that a node is.
+const MACHINE: &str = "cluster.x-k8s.io/machine";
+/// Cluster API is about to replace the nodes that have this taint.
+const OUTDATED: &str = "node.cluster.x-k8s.io/outdated-revision";
+
+/// A sentence for each who is at work now. `nodes` are those that somebody may have cordoned: all but the one that is meant.
+pub async fn find_maintenance(
+    kube: &KubeClient,
+    nodes: &[Node],
+) -> Result<Vec<String>, StepFailure> {
+    let (sets, plans, machines) = tokio::try_join!(
+        kube.objects("/apis/apps/v1/daemonsets"),
+        kube.objects("/apis/upgrade.cattle.io/v1/plans"),
+        kube.objects("/apis/cluster.x-k8s.io/v1beta1/machines"),
+    )?;
+    let now = Timestamp::now();
+    let mut found = foreign_cordons(nodes);
+    found.extend(sets.iter().flatten().flat_map(|set| restarts(set, now)));
+    found.extend(plans.iter().flatten().filter_map(upgrades));
+    found.extend(machines.iter().flatten().filter_map(machine_deletion));
+    found.extend(managed_by_cluster_api(nodes));
+    Ok(found)
+}
+
+/// Stops the operation that would disturb them, unless the person knows of them.
+pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
+    if agreed || at_work.is_empty() {
+        return Ok(());
+    }
+    let all = at_work.join("; ");
+    let failure = StepFailure::new(format!("other maintenance may be in progress: {all}"));
+    Err(failure.hint("wait until it has finished; or, to continue anyway: --despite-others"))
+}
+
+fn foreign_cordons(nodes: &[Node]) -> Vec<String> {
+    let by = |node: &Node| {
+        let cordon = cordoned_by(node).filter(|cordon| !cordon.ours)?;
+        Some(format!("{} is cordoned by {cordon}", node::name(node)))
+    };
+    nodes.iter().filter_map(by).collect()
+}
+
+/// The machines for which kured holds its lock.
+fn restarts(set: &Value, now: Timestamp) -> Vec<String> {
+    let text = set["metadata"]["annotations"][KURED].as_str();
+    let Some(text) = text.filter(|text| !text.is_empty()) else {
+        return Vec::new();
+    };
+    let lock: Value = serde_json::from_str(text).unwrap_or_default();
+    let one = std::slice::from_ref(&lock);
+    let locks = match &lock["locks"] {
+        Value::Array(several) => several.as_slice(),
+        Value::Null if lock["maxOwners"].is_null() => one,
+        _ => &[],
+    };
+    let held = locks.iter().filter(|lock| !is_over(lock, now));
+    held.map(|lock| match lock["nodeID"].as_str() {
+        Some(node) => format!("kured is rebooting {node}"),
+        None => format!("kured holds its lock: {text}"),
+    })
+    .collect()
+}
+
+/// `TTL` counts nanoseconds; 0 is for ever.
+fn is_over(lock: &Value, now: Timestamp) -> bool {
+    let created = lock["created"].as_str().and_then(|text| text.parse().ok());
+    let limit = lock["TTL"].as_i64().filter(|limit| *limit > 0);
+    match (created, limit) {
+        (Some(created), Some(limit)) => {
+            now.duration_since(created) >= SignedDuration::from_nanos(limit)
+        }
+        _ => false,
+    }
+}
+
+fn upgrades(plan: &Value) -> Option<String> {
+    let on: Vec<&str> = strings(&plan["status"]["applying"]).collect();
+    let name = plan["metadata"]["name"].as_str().unwrap_or_default();
+    (!on.is_empty()).then(|| {
+        format!(
+            "system-upgrade-controller is applying its plan {name} to {}",
+            on.join(", ")
+        )
+    })
+}
+
+fn machine_deletion(machine: &Value) -> Option<String> {
+    machine["metadata"]["deletionTimestamp"].as_str()?;
+    let name = machine["metadata"]["name"].as_str().unwrap_or_default();
+    Some(format!("Cluster API is deleting the machine {name}"))
+}
+
+/// Nodes that Cluster API replaces by itself, whatever is done to them: one sentence for all.
+fn managed_by_cluster_api(nodes: &[Node]) -> Option<String> {
+    let of_it = |node: &&Node| {
+        let mut annotations = node.metadata.annotations.iter().flatten();
+        annotations.any(|(key, _)| key == MACHINE) || taints(node).iter().any(|t| t.key == OUTDATED)
+    };
+    let names: Vec<&str> = nodes.iter().filter(of_it).map(node::name).collect();
+    let (first, more) = names.split_first()?;
+    Some(match more.len() {
+        0 => format!("Cluster API manages {first} and replaces it automatically"),
+        more => format!(
+            "Cluster API manages {first} and {more} others, and replaces them automatically"
+        ),
+    })
+}
+
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn kured_is_at_work_while_its_lock_is_held() {
+        let now: Timestamp = "2026-12-01T10:00:00Z".parse().expect("a time");
+        let set =
+            |lock: &Value| json!({ "metadata": { "annotations": { KURED: lock.to_string() } } });
+        let lock = |node: &str, ttl: i64| json!({ "nodeID": node, "created": "2026-12-01T09:00:00Z", "TTL": ttl });
+        let hour = 3_600_000_000_000;
+        for (lock, expected) in [
+            (lock("node3", 0), vec!["kured is rebooting node3"]),
+            (lock("node3", 2 * hour), vec!["kured is rebooting node3"]),
+            (lock("node3", hour / 2), vec![]),
+            (
+                json!({ "maxOwners": 2, "locks": [lock("a", 0), lock("b", hour / 2)] }),
+                vec!["kured is rebooting a"],
+            ),
+            (json!({ "maxOwners": 2, "locks": null }), vec![]),
+        ] {
+            assert_eq!(restarts(&set(&lock), now), expected, "{lock}");
+        }
+        assert!(restarts(&json!({ "metadata": {} }), now).is_empty());
+        let empty = json!({ "metadata": { "annotations": { KURED: "" } } });
+        assert!(restarts(&empty, now).is_empty());
+    }
+
+    #[test]
+    fn others_are_named() {
+        let plan =
+            |on: &Value| json!({ "metadata": { "name": "os" }, "status": { "applying": on } });
+        assert!(upgrades(&plan(&json!(["node1"]))).is_some_and(|s| s.contains("os to node1")));
+        assert_eq!(upgrades(&plan(&json!([]))), None);
+        assert_eq!(upgrades(&plan(&Value::Null)), None);
+        let mut machine = json!({ "metadata": { "name": "m-1" } });
+        assert_eq!(machine_deletion(&machine), None);
+        machine["metadata"]["deletionTimestamp"] = json!("2026-12-01T09:00:00Z");
+        assert!(machine_deletion(&machine).is_some());
+
+        let node = |name: &str, more: Value| -> Node {
+            let mut node = json!({ "metadata": { "name": name }, "spec": {} });
+            for (path, value) in more.as_object().expect("an object") {
+                node[path] = value.clone();
+            }
+            serde_json::from_value(node).expect("a node")
+        };
+        let owned = json!({ "metadata": { "name": "a", "annotations": { MACHINE: "m-1" } } });
+        let old =
+            json!({ "spec": { "taints": [{ "key": OUTDATED, "effect": "PreferNoSchedule" }] } });
+        let cordoned_one = json!({ "spec": { "unschedulable": true } });
+        let nodes = [
+            node("a", owned),
+            node("b", old),
+            node("c", cordoned_one),
+            node("d", json!({})),
+        ];
+        assert!(managed_by_cluster_api(&nodes).is_some_and(|s| s.contains("a and 1 others")));
+        assert_eq!(managed_by_cluster_api(&nodes[2..]), None);
+        assert_eq!(foreign_cordons(&nodes), ["c is cordoned by somebody"]);
+        assert!(refuse(&foreign_cordons(&nodes), false).is_err());
+        assert!(refuse(&foreign_cordons(&nodes), true).is_ok() && refuse(&[], false).is_ok());
+    }
+}

@@ -1,0 +1,132 @@
+//! The control plane of one host, whoever runs it: systemd by units of their own, or the kubelet as static pods.
+
+use crate::engine::StepFailure;
+use crate::facts::machine::{read_machine, refuse_obstacles};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{KubeClient, KubeError};
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::pki::port_certificate;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_health::api_server;
+use std::sync::Arc;
+
+/// Where API servers listen unless their flags say otherwise.
+const LOCAL: &str = "127.0.0.1";
+const PORT: u16 = 6443;
+pub(crate) const API_SERVER: &str = "kube-apiserver";
+
+/// Components that a restart of the machine would start, and that don't run now.
+pub(crate) fn list_stopped(machine: &MachineModel) -> Vec<&ComponentState> {
+    let kinds = ComponentKind::CONTROL_PLANE.into_iter();
+    let all = kinds.filter_map(|kind| machine.component(kind));
+    all.filter(|one| {
+        one.process.is_none() && one.is_enabled && (!one.is_pod() || machine.has_kubelet())
+    })
+    .collect()
+}
+
+/// Where the API server listens that runs there.
+pub(crate) fn api_address(machine: &MachineModel) -> Option<(String, u16)> {
+    let running = machine
+        .component(ComponentKind::ApiServer)?
+        .running_config()?;
+    Some(listen_address(&running))
+}
+
+/// The certificate that its API server shows.
+pub(crate) async fn served_certificate(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Option<IssuedCertificate> {
+    let (address, port) = api_address(machine)?;
+    IssuedCertificate::der(&port_certificate::server_certificate(remote, &address, port).await?)
+}
+
+/// Refuses by name what a restore couldn't stop.
+pub(crate) async fn check_stop(remote: &RemoteHost) -> Result<(), StepFailure> {
+    let machine = read_machine(remote).await?;
+    refuse_obstacles(
+        &remote.name,
+        machine.obstacles(&ComponentKind::CONTROL_PLANE),
+    )
+}
+
+fn listen_address(api_server: &ComponentConfig) -> (String, u16) {
+    let address = api_server
+        .flag("bind-address")
+        .filter(|address| !["0.0.0.0", "::"].contains(address));
+    let port = api_server
+        .flag("secure-port")
+        .and_then(|port| port.parse().ok());
+    (address.unwrap_or(LOCAL).to_owned(), port.unwrap_or(PORT))
+}
+
+async fn readyz_as_admin(remote: &RemoteHost) -> Result<(), KubeError> {
+    let kube = KubeClient::open(vec![Arc::new(remote.clone())]).await?;
+    kube.readyz().await
+}
+
+/// None where the host's kubeconfig is of no use (missing, expired, for another port): then a running server is all that can be known.
+fn why_not_ready_for_admin(error: &KubeError) -> Option<String> {
+    match error {
+        KubeError::Api { status, .. } if status.code == 401 => None,
+        // An administrator gets 403 from a server that hasn't read its RBAC rules yet.
+        KubeError::Api { status, .. } if status.code == 403 => Some("is starting".to_owned()),
+        KubeError::Api { status, .. } => api_server::why_not_ready(Some(status.code)),
+        KubeError::Timeout { .. } => api_server::why_not_ready(None),
+        _ => None,
+    }
+}
+
+/// Why the control plane of this host isn't at work; none: it is, or there is none.
+pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+    Ok(find_fault(remote, &read_machine(remote).await?).await)
+}
+
+/// The same for a caller that has read the model.
+pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> Option<String> {
+    if let Some(stopped) = list_stopped(machine).first() {
+        return Some(format!("{} is not running", stopped.kind.program()));
+    }
+    let (address, port) = api_address(machine)?;
+    let status = port_certificate::status(remote, &address, port, api_server::PATH).await;
+    let why = if api_server::is_refusal(status) {
+        why_not_ready_for_admin(&readyz_as_admin(remote).await.err()?)
+    } else {
+        api_server::why_not_ready(status)
+    };
+    why.map(|why| format!("the API server on port {port} {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_refuses_anonymous_requests_is_judged_by_its_answer_to_the_admin() {
+        let answer = |code: u16| {
+            let status = serde_json::from_value(serde_json::json!({ "code": code }));
+            why_not_ready_for_admin(&KubeError::Api {
+                what: String::new(),
+                status: status.expect("a status"),
+            })
+        };
+        assert!(answer(403).is_some() && answer(500).is_some());
+        assert_eq!(answer(401), None);
+        let no_kubeconfig = KubeError::NoWayIn { closed: Vec::new() };
+        assert_eq!(why_not_ready_for_admin(&no_kubeconfig), None);
+    }
+
+    #[test]
+    fn an_api_server_is_asked_where_it_listens() {
+        let at = |flags: &str| {
+            let unit = format!("ExecStart=/bin/kube-apiserver {flags}");
+            listen_address(&ComponentConfig::from_unit(&unit, &[], API_SERVER).expect("a command"))
+        };
+        assert_eq!(
+            at("--secure-port 8443 --bind-address=10.0.0.1"),
+            ("10.0.0.1".to_owned(), 8443)
+        );
+        assert_eq!(at("--bind-address=0.0.0.0"), (LOCAL.to_owned(), PORT));
+    }
+}

@@ -1,0 +1,32 @@
+//! Members of etcd: look at them, change them, start, restore and recover them.
+
+pub(crate) mod corruption;
+pub(crate) mod detect_quorum;
+pub(crate) mod etcd_service;
+pub(crate) mod events;
+pub(crate) mod inspect_machine;
+pub(crate) mod member_host;
+pub(crate) mod separate_planes;
+pub mod status;
+pub(crate) mod stored_data;
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+
+/// The hosts that can be reached, and the others with the reason.
+pub(crate) async fn connect_hosts(
+    site: &ClusterSite,
+    names: Vec<String>,
+) -> (Vec<RemoteHost>, Vec<(String, StepFailure)>) {
+    let connected = join_all(names.iter().map(|name| site.host(name))).await;
+    let (mut remotes, mut unreachable) = (Vec::new(), Vec::new());
+    for (name, result) in names.into_iter().zip(connected) {
+        match result {
+            Ok(remote) => remotes.push(remote),
+            Err(why) => unreachable.push((name, why.into())),
+        }
+    }
+    (remotes, unreachable)
+}

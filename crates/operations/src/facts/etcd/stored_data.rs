@@ -1,0 +1,174 @@
+//! What lies on the disk of a member, whether or not its etcd answers.
+
+use super::etcd_service::EtcdService;
+use super::member_host::{self, RestoreHost};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups::GROUP;
+use crate::facts::api_route::former_address;
+use crate::facts::copy_binary;
+use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::urls::host_and_port;
+use kopsrun_backup::UnpackDirectory;
+use kopsrun_backup::snapshot::{self, StoredDatabase};
+use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
+use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_cluster::{ObservedMember, RemoteHost};
+
+/// The host, when etcd is set up there.
+pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHost>, StepFailure> {
+    let Some(service) = EtcdService::read(remote).await? else {
+        return Ok(None);
+    };
+    let host = member_host::read_member_host(remote, service, false).await?;
+    Ok(Some(host))
+}
+
+/// The host, when it has the data of a member.
+pub(crate) async fn member_with_data(
+    remote: &RemoteHost,
+) -> Result<Option<(RestoreHost, WalIdentity)>, StepFailure> {
+    let Some(host) = member_host(remote).await? else {
+        return Ok(None);
+    };
+    Ok(match host.data {
+        Some(DataDirState::Of(identity)) => Some((host, identity)),
+        _ => None,
+    })
+}
+
+/// Its database, read from a copy here that goes at once. The inner error: it is damaged; the outer: nobody knows.
+pub(crate) async fn database(
+    site: &ClusterSite,
+    host: &RestoreHost,
+) -> Result<Result<StoredDatabase, String>, StepFailure> {
+    let scratch = UnpackDirectory::new(&site.backups)?;
+    let (path, copy) = (
+        format!("{}/member/snap/db", host.data_dir),
+        scratch.path().join("db"),
+    );
+    let missing = format!("[ -e {} ] || echo missing", kopsrun_cluster::quote(&path));
+    if !host.remote.script(&missing).await?.is_empty() {
+        return Ok(Err(format!("{path} is missing")));
+    }
+    copy_binary::download_binary(&host.remote, &path, &copy).await?;
+    let read = tokio::task::spawn_blocking(move || snapshot::read_database(&copy)).await;
+    Ok(read
+        .map_err(|error| StepFailure::new(error.to_string()))?
+        .map_err(|damage| damage.to_string()))
+}
+
+/// Who counts for the quorum. The inventory may have been edited since the cluster stopped, so it is asked last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum KnownMembers {
+    Ids {
+        voters: Vec<u64>,
+        learners: Vec<u64>,
+    },
+    /// So many hosts are in the inventory's group.
+    Count(usize),
+}
+
+impl KnownMembers {
+    /// As a member that runs lists them, else as the database of this host does, which should be the newest.
+    pub(crate) fn new(
+        site: &ClusterSite,
+        listed: &[ObservedMember],
+        stored: Option<(&RestoreHost, &StoredDatabase)>,
+    ) -> Self {
+        let ids = |learner| {
+            let members = listed.iter().map(|seen| &seen.member);
+            members
+                .filter(|member| member.learner == learner)
+                .map(|member| member.id)
+                .collect()
+        };
+        // A restore by etcd 3.4 leaves the members of before in the database.
+        let stored = stored.filter(|(host, stored)| {
+            host.version.is_some_and(|version| version.minor >= 5) && !stored.voters.is_empty()
+        });
+        match stored {
+            _ if !listed.is_empty() => Self::Ids {
+                voters: ids(false),
+                learners: ids(true),
+            },
+            Some((_, stored)) => Self::Ids {
+                voters: stored.voters.clone(),
+                learners: stored.learners.clone(),
+            },
+            None => Self::Count(
+                site.inventory
+                    .group_hosts(GROUP)
+                    .map_or(0, |group| group.len()),
+            ),
+        }
+    }
+
+    pub(crate) fn voters(&self) -> usize {
+        match self {
+            Self::Ids { voters, .. } => voters.len(),
+            Self::Count(count) => *count,
+        }
+    }
+
+    /// The disk of a learner, or of a member that was removed, makes no majority.
+    pub(crate) fn count_voters(&self, disks: impl Iterator<Item = WalIdentity>) -> usize {
+        match self {
+            Self::Ids { voters, .. } => disks.filter(|disk| voters.contains(&disk.member)).count(),
+            Self::Count(_) => disks.count(),
+        }
+    }
+
+    /// etcd can't make a cluster of its own from a learner's data (`--force-new-cluster` removes all voters, and panics).
+    pub(crate) fn is_learner(&self, id: u64) -> bool {
+        matches!(self, Self::Ids { learners, .. } if learners.contains(&id))
+    }
+
+    pub(crate) fn was_removed(&self, id: u64) -> bool {
+        matches!(self, Self::Ids { voters, learners } if !voters.contains(&id) && !learners.contains(&id))
+    }
+}
+
+/// A new machine: no etcd is set up there, none runs, and no data lie at the usual place.
+pub(crate) async fn is_empty(remote: &RemoteHost) -> bool {
+    let data = "[ ! -e /var/lib/etcd/member ] || echo data";
+    matches!(etcd_settings::settings(remote).await, Ok(None))
+        && !super::detect_quorum::may_run_etcd(remote).await
+        && remote.script(data).await.is_ok_and(|said| said.is_empty())
+}
+
+/// Its etcd is to listen at an address that the machine has no more, so it can't start.
+pub(crate) async fn has_moved(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+    settings: &EtcdSettings,
+) -> bool {
+    let former = former_address::find(site, remote, listen_addresses(settings));
+    !former.await.is_empty()
+}
+
+/// As [`has_moved`], whatever the inventory says. Enough to leave a machine out, not to erase its data.
+pub(crate) async fn lacks_listen_address(remote: &RemoteHost, settings: &EtcdSettings) -> bool {
+    former_address::lacks_all(remote, &listen_addresses(settings)).await
+}
+
+fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
+    let urls = settings
+        .get("LISTEN_PEER_URLS")
+        .unwrap_or_default()
+        .split(',');
+    urls.filter_map(host_and_port)
+        .map(|(host, _)| host)
+        .collect()
+}
+
+/// For a host that [`has_moved`], where the cluster can't do without it or would stop with it.
+pub(crate) fn refuse_moved_host(host: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "{host} no longer has the address of its etcd member, so etcd can't start there"
+    ))
+    .hint("give the machine its old address again, also in the inventory, then run this command again")
+    .hint(format!(
+        "or power it off, if another host keeps its address and you don't need the data on {host}, which may be the newest: kopsrun recover --fenced {host}"
+    ))
+}

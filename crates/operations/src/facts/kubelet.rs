@@ -1,0 +1,57 @@
+//! The kubelet of a host: whether it runs, and which cluster it works for.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::machine::read_machine;
+use futures::future::join_all;
+use kopsrun_cluster::machine::MachineModel;
+use kopsrun_cluster::{RemoteHost, quote};
+
+/// The first value of `key` in the kubelet's kubeconfig; empty without one. The private key in that file stays on the host.
+///
+/// # Errors
+/// The host can't be reached.
+pub async fn read_kubeconfig_value(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+    key: &'static str,
+) -> Result<String, StepFailure> {
+    let path = quote(&machine.kubelet_kubeconfig());
+    let script = format!("sed -n 's/^ *{key}: *//p' {path} 2>/dev/null | head -n 1");
+    Ok(remote
+        .script(&script)
+        .await?
+        .trim()
+        .trim_matches(['"', '\''])
+        .to_owned())
+}
+
+/// The CA of the cluster that a kubelet there has access to: PEM in base64, or empty.
+pub(crate) async fn read_authority(remote: &RemoteHost) -> Result<String, StepFailure> {
+    read_kubeconfig_value(
+        remote,
+        &read_machine(remote).await?,
+        "certificate-authority-data",
+    )
+    .await
+}
+
+/// Reachable nodes of the inventory whose kubelet should run and doesn't, each with its unit.
+pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<(RemoteHost, String)> {
+    let hosts = groups::planes_and_workers(site);
+    let look = hosts.iter().map(|host| async move {
+        let remote = site.host(host).await.ok()?;
+        let machine = read_machine(&remote).await.ok()?;
+        // One that is disabled was stopped on purpose. One without a kubeconfig has no cluster yet, or no more.
+        let unit = machine
+            .kubelet_unit()
+            .filter(|unit| unit.is_enabled && !unit.is_active)?;
+        remote
+            .script(&format!("test -e {}", quote(&machine.kubelet_kubeconfig())))
+            .await
+            .ok()?;
+        Some((remote, unit.name.clone()))
+    });
+    join_all(look).await.into_iter().flatten().collect()
+}

@@ -1,0 +1,50 @@
+//! What a cluster is called on the web page and in a kubeconfig. Kubernetes itself has no name for it.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use std::path::Path;
+
+/// Defaults of kubespray and kubeadm, and usual file names: they tell no cluster from another.
+const GENERIC: [&str; 5] = [
+    "cluster.local",
+    "kubernetes",
+    "inventory",
+    "inventories",
+    "hosts",
+];
+
+pub fn guess_name(site: &ClusterSite) -> String {
+    let planes = groups::planes(site);
+    let variable = planes
+        .first()
+        .and_then(|host| (site.variable)(host, "cluster_name"));
+    choose_name(variable, &site.cluster)
+}
+
+/// `inventories`: their paths, separated by commas.
+fn choose_name(variable: Option<String>, inventories: &str) -> String {
+    let first = Path::new(inventories.split(',').next().unwrap_or_default());
+    let folders = first.ancestors().skip(1).filter_map(Path::file_name);
+    let names = first.file_stem().into_iter().chain(folders);
+    let names = names.map(|name| name.to_string_lossy().into_owned());
+    let mut names = variable.into_iter().chain(names);
+    let name = names.find(|name| !GENERIC.contains(&name.as_str()));
+    name.unwrap_or_else(|| "cluster".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generic_names_are_passed_over() {
+        for (variable, inventories, name) in [
+            (Some("shop"), "/srv/prod.yml", "shop"),
+            (Some("cluster.local"), "/srv/prod.yml,/srv/more.yml", "prod"),
+            (None, "/srv/inventory/eu.prod/hosts.ini", "eu.prod"),
+            (None, "/inventory.yml", "cluster"),
+        ] {
+            assert_eq!(choose_name(variable.map(str::to_owned), inventories), name);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Files that give a machine access to the cluster: a kubelet's own, and the one that kubeadm starts with. Pure.
+
+use crate::facts::urls::host_and_port;
+use base64::Engine as _;
+
+/// Where kubelets keep the certificate that they renew by themselves.
+pub(crate) const CERTIFICATE: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
+
+/// How a kubeconfig names a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct KubeconfigCluster {
+    pub(crate) server: String,
+    /// The certificate of the authority, PEM in base64.
+    pub(crate) authority: String,
+}
+
+impl KubeconfigCluster {
+    /// Of the first cluster in a kubeconfig. `read` gives the files that it names.
+    pub(crate) fn read(kubeconfig: &str, read: impl Fn(&str) -> Option<Vec<u8>>) -> Option<Self> {
+        let value = |key: &str| value(kubeconfig, key);
+        let authority = value("certificate-authority-data").or_else(|| {
+            let file = read(&value("certificate-authority")?)?;
+            Some(base64::engine::general_purpose::STANDARD.encode(file))
+        });
+        Some(Self {
+            server: value("server")?,
+            authority: authority?,
+        })
+    }
+
+    /// A kubeconfig for this user, whose credentials are lines of YAML.
+    pub(crate) fn kubeconfig(&self, user: &str, credentials: &[String]) -> String {
+        let credentials: String = credentials
+            .iter()
+            .map(|line| format!("    {line}\n"))
+            .collect();
+        format!(
+            "apiVersion: v1\nkind: Config\nclusters:\n- name: kubernetes\n  cluster:\n    certificate-authority-data: {}\n    \
+             server: {}\ncontexts:\n- name: {user}@kubernetes\n  context:\n    cluster: kubernetes\n    user: {user}\n\
+             current-context: {user}@kubernetes\nusers:\n- name: {user}\n  user:\n{credentials}",
+            self.authority, self.server
+        )
+    }
+}
+
+/// The kubeconfig for a worker that is made as a peer is: `adopted`, where the peer's names have become its own. But a control plane may
+/// speak to the API server on itself, or name itself as that of the whole cluster, and a worker has none: it goes where the peer does.
+pub(crate) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'a str {
+    let server = value(adopted, "server").and_then(|url| host_and_port(&url));
+    match server.is_some_and(|(host, _)| host == own) {
+        true => of_peer,
+        false => adopted,
+    }
+}
+
+/// A URL, a path or base64: it means nothing to YAML or to sed, wherever it is put.
+pub(crate) fn is_plain(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_ascii_alphanumeric() || "+/=:.-_@%[]".contains(c))
+}
+
+/// The first value of this key in a kubeconfig, if it is plain.
+pub(crate) fn value(kubeconfig: &str, key: &str) -> Option<String> {
+    let lines = kubeconfig.lines();
+    let mut lines = lines.map(|line| line.trim_start_matches([' ', '-']));
+    let value = lines.find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
+    Some(value.trim().trim_matches(['"', '\'']).to_owned()).filter(|value| is_plain(value))
+}
+
+/// 34 of `v1.34.3`. One that can't be read counts as new.
+pub(crate) fn minor_version(version: &str) -> u32 {
+    version
+        .split('.')
+        .nth(1)
+        .and_then(|minor| minor.parse().ok())
+        .unwrap_or(u32::MAX)
+}
+
+/// What kubeadm is told, in the newest form that it reads: each is read by some versions only.
+/// <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
+pub(crate) fn join_configuration(
+    kubelet: &str,
+    node: &str,
+    address: &str,
+    socket: Option<&str>,
+    access: &str,
+) -> String {
+    let mapping = format!("    node-ip: \"{address}\"");
+    let (form, arguments) = match minor_version(kubelet) {
+        ..22 => ("v1beta2", mapping),
+        22..31 => ("v1beta3", mapping),
+        _ => (
+            "v1beta4",
+            format!("  - {{name: node-ip, value: \"{address}\"}}"),
+        ),
+    };
+    let socket = socket.map_or_else(String::new, |path| format!("  criSocket: {path}\n"));
+    format!(
+        "apiVersion: kubeadm.k8s.io/{form}\nkind: JoinConfiguration\ndiscovery:\n  file:\n    kubeConfigPath: {access}\n\
+         nodeRegistration:\n  name: {node}\n{socket}  kubeletExtraArgs:\n{arguments}\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_kubelet_gets_in_where_its_peers_do() {
+        let text = "clusters:\n- cluster:\n    certificate-authority-data: QUJD\n    server: https://10.0.0.1:6443\n  name: a\n";
+        let cluster = KubeconfigCluster::read(text, |_| None).expect("a cluster");
+        let made = cluster.kubeconfig("kubelet", &["token: a.b".to_owned()]);
+        assert_eq!(
+            KubeconfigCluster::read(&made, |_| None).as_ref(),
+            Some(&cluster)
+        );
+        assert!(made.ends_with("  user:\n    token: a.b\n"));
+        let named = text.replace(
+            "certificate-authority-data: QUJD",
+            "certificate-authority: /ca.crt",
+        );
+        let read = |path: &str| (path == "/ca.crt").then(|| b"ABC".to_vec());
+        assert_eq!(KubeconfigCluster::read(&named, read), Some(cluster));
+        assert_eq!(KubeconfigCluster::read("clusters: []", |_| None), None);
+    }
+
+    #[test]
+    fn a_worker_never_asks_itself_for_the_api() {
+        let at = |address: &str| format!("    server: https://{address}:6443\n");
+        let (peer, own) = (at("10.0.0.1"), at("10.0.0.4"));
+        assert_eq!(of_worker(&peer, &own, "10.0.0.4"), peer);
+        let local = at("127.0.0.1");
+        assert_eq!(of_worker(&local, &local, "10.0.0.4"), local);
+    }
+
+    #[test]
+    fn each_kubeadm_gets_the_form_that_it_reads() {
+        let form = |version| join_configuration(version, "a", "10.0.0.1", None, "/x");
+        assert!(form("v1.20.2").contains("v1beta2"));
+        assert!(form("v1.22.0").contains("v1beta3") && form("v1.30.9").contains("v1beta3"));
+        assert!(form("v1.31.0").contains("v1beta4") && form("v1.34.2").contains("v1beta4"));
+    }
+
+    #[test]
+    fn a_peers_server_is_no_program() {
+        assert_eq!(value("server: https://x|;e reboot #", "server"), None);
+        assert!(!is_plain("unix:///x\npatches: {}") && is_plain("https://[fd00::1]:6443"));
+    }
+}

@@ -1,0 +1,236 @@
+//! The way into Kubernetes, and the nodes that the inventory's hosts are.
+
+pub mod disruption_budget;
+pub(crate) mod kubeconfig;
+pub(crate) mod rewrite_settings;
+
+pub mod api;
+pub mod parse_labels;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups::{PLANES, planes};
+use crate::engine::{RunContext, StepFailure};
+use constcat::concat;
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
+use kopsrun_journal::EventSink;
+use kopsrun_runner::facts::FactCache;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A script that tells which machine a host is; Kubernetes knows its nodes' machines by it.
+pub const MACHINE_ID: &str = "cat /etc/machine-id";
+/// The same, and what there is of a kubelet: images are copied together with their id.
+const KUBELET: &str = concat!(
+    "cat /etc/machine-id; ls -d ",
+    KUBELET_KUBECONFIG,
+    " /var/lib/kubelet/pki /var/lib/kubelet/pods 2>/dev/null; exit 0"
+);
+
+impl From<KubeError> for StepFailure {
+    fn from(error: KubeError) -> Self {
+        Self::from_kube(error, &[])
+    }
+}
+
+/// Hands on the control plane's hosts that can be entered, and why the others can't.
+pub async fn accesses(
+    site: &ClusterSite,
+) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, StepFailure)>), StepFailure> {
+    let planes = planes(site);
+    if planes.is_empty() {
+        return Err(StepFailure::new(format!(
+            "the inventory group '{}' is missing or empty",
+            PLANES[0]
+        ))
+        .hint("the older names 'kube_master' and 'kube-master' work too")
+        .hint("add the control-plane hosts to it, or use a kubeconfig on the controller: --kubeconfig FILE"));
+    }
+    let connected = join_all(planes.iter().map(|name| site.host(name))).await;
+    let (mut accesses, mut closed) = (Vec::new(), Vec::new());
+    for (name, result) in planes.into_iter().zip(connected) {
+        match result {
+            Ok(remote) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
+            Err(why) => closed.push((name, why.into())),
+        }
+    }
+    Ok((accesses, closed))
+}
+
+/// Any API server that lives.
+pub async fn open(site: &ClusterSite) -> Result<KubeClient, StepFailure> {
+    if let Some(path) = &site.kubeconfig {
+        return Ok(KubeClient::direct(path).await?);
+    }
+    let (accesses, closed) = accesses(site).await?;
+    let opened = KubeClient::open(accesses).await;
+    opened.map_err(|error| StepFailure::from_kube(error, &closed))
+}
+
+/// The same, where the inventory's hosts run Kubernetes at all: without a control plane there, or a kubeconfig on it, there is none.
+pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, StepFailure> {
+    if site.kubeconfig.is_some() {
+        return open(site).await.map(Some);
+    }
+    if planes(site).is_empty() {
+        return Ok(None);
+    }
+    match KubeClient::open(accesses(site).await?.0).await {
+        Ok(kube) => Ok(Some(kube)),
+        Err(KubeError::NoWayIn { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// By its labels and taints it is of the control plane.
+pub fn is_plane(node: &Node) -> bool {
+    has_plane_label(node) || kube::taints(node).iter().any(|t| is_plane_role(&t.key))
+}
+
+pub(crate) fn has_plane_label(node: &Node) -> bool {
+    let mut labels = node.metadata.labels.iter().flatten();
+    labels.any(|(key, _)| is_plane_role(key))
+}
+
+fn is_plane_role(key: &str) -> bool {
+    let role = key.strip_prefix("node-role.kubernetes.io/");
+    matches!(role, Some("control-plane" | "master"))
+}
+
+/// Groups say what a host is. One that is of the control plane and isn't in its group would be handled as a worker.
+pub fn check_inventory_groups(
+    site: &ClusterSite,
+    node: &Node,
+    host: &str,
+) -> Result<(), StepFailure> {
+    match is_plane(node) && !planes(site).iter().any(|plane| plane == host) {
+        false => Ok(()),
+        true => Err(StepFailure::new(format!(
+            "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
+            PLANES[0]
+        ))
+        .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm")),
+    }
+}
+
+/// Where a node is, as clouds and operators label it; empty without a label.
+pub fn zone(node: &Node) -> String {
+    let labels = node.metadata.labels.as_ref();
+    let zone = labels.and_then(|labels| labels.get("topology.kubernetes.io/zone"));
+    zone.cloned().unwrap_or_default()
+}
+
+/// The address of a host among its peers, as the inventory has it.
+pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
+    let told = ["ip", "access_ip", "ansible_host", "ip6", "access_ip6"];
+    let told = told.iter().filter_map(|name| (site.variable)(host, name));
+    let mut told = told.chain([host.to_owned()]);
+    told.find(|text| text.parse::<IpAddr>().is_ok())
+}
+
+/// The node that a host of the inventory is: by its name, or by its address where nodes are called otherwise.
+pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a Node> {
+    let named = |node: &&Node| name(node).eq_ignore_ascii_case(host);
+    nodes.iter().find(named).or_else(|| {
+        let address = ["ip", "ansible_host"]
+            .iter()
+            .find_map(|name| (site.variable)(host, name))?;
+        // A node writes its addresses itself: a sick one that claims this address must not get a healthy host repaired.
+        let claiming = nodes
+            .iter()
+            .filter(|node| addresses(node).any(|a| a == address));
+        claiming.min_by_key(|node| !kopsrun_cluster::kube::is_ready(node))
+    })
+}
+
+/// The host of the inventory that the node with this name is.
+pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
+    let mut hosts = site.inventory.hosts().into_iter();
+    let found = hosts.find(|host| find(site, nodes, host).is_some_and(|found| name(found) == node));
+    found.map(|host| host.to_string())
+}
+
+/// The node lives on this machine, not on an earlier one at its address.
+pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, StepFailure> {
+    let id = read_kubelet_machine_id(machine).await?;
+    Ok(id.is_some_and(|id| is_on(node, &id)))
+}
+
+/// None: the machine has no kubelet.
+pub(crate) async fn read_kubelet_machine_id(
+    machine: &RemoteHost,
+) -> Result<Option<String>, StepFailure> {
+    let told = machine.script(KUBELET).await?;
+    let mut lines = told.lines();
+    let id = lines.next().unwrap_or_default().trim();
+    Ok(lines.next().map(|_| id.to_owned()))
+}
+
+/// The same, or who there is instead.
+pub fn require_node<'a>(
+    site: &ClusterSite,
+    nodes: &'a [Node],
+    host: &str,
+) -> Result<&'a Node, StepFailure> {
+    find(site, nodes, host).ok_or_else(|| {
+        let all: Vec<&str> = nodes.iter().map(name).collect();
+        StepFailure::new(format!("there is no node {host}"))
+            .suggest(host, &all)
+            .hint(format!("the cluster's nodes: {}", all.join(", ")))
+    })
+}
+
+pub fn name(node: &Node) -> &str {
+    node.metadata.name.as_deref().unwrap_or_default()
+}
+
+pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
+    let status = node.status.iter();
+    status
+        .flat_map(|s| s.addresses.iter().flatten())
+        .map(|a| a.address.as_str())
+}
+
+/// Those by which the cluster reaches it.
+pub fn internal_addresses(node: &Node) -> impl Iterator<Item = &str> {
+    let all = node
+        .status
+        .iter()
+        .flat_map(|s| s.addresses.iter().flatten());
+    all.filter(|a| a.type_ == "InternalIP")
+        .map(|a| a.address.as_str())
+}
+
+/// Facts of the machine that is gone would mislead the next play.
+pub(crate) fn forget_facts(cx: &RunContext, host: &str) {
+    let Some(cache) = FactCache::from_settings(&cx.site.request.facts) else {
+        return;
+    };
+    if let Err(error) = cache.clear(host) {
+        cx.warn(
+            Some(host),
+            format!("the old machine's cached facts can't be cleared: {error}"),
+        );
+    }
+}
+
+/// The host should be a node and isn't, as after a restore of etcd onto a new machine.
+pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
+    let look = async {
+        let Some(kube) = open_if_there(site).await? else {
+            return Ok::<_, StepFailure>(false);
+        };
+        let (all, planes) = (kube.nodes().await?, crate::engine::groups::planes(site));
+        Ok(match find(site, &all, host) {
+            Some(node) => !runs_on_machine(node, &site.host(host).await?).await?,
+            None => {
+                planes.iter().any(|plane| plane == host)
+                    && planes.iter().any(|plane| find(site, &all, plane).is_some())
+            }
+        })
+    };
+    look.await.unwrap_or(false)
+}

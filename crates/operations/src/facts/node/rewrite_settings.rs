@@ -1,0 +1,228 @@
+//! The settings of one host for another: the other's names and addresses take the place of its own. Pure.
+
+use crate::facts::node;
+use kopsrun_cluster::kube::Node;
+use std::net::IpAddr;
+
+/// A host as settings name it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeNames {
+    /// In the inventory, and in Kubernetes.
+    pub name: String,
+    pub address: String,
+    /// That of the other family in a dual-stack cluster; else empty.
+    pub second_address: String,
+}
+
+/// Whose settings they are, and whose they become.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HostSubstitution {
+    pub from: NodeNames,
+    pub to: NodeNames,
+}
+
+/// Lists of servers, which stay as they are although the host may be one of them.
+pub(crate) const SERVERS: &[&str] = &[
+    "etcd-servers",
+    "api-servers",
+    "initial-cluster",
+    "_PROXY",
+    "_proxy",
+];
+/// Keys and flags behind which the name of the host stands.
+const NAMES: &[&str] = &[
+    "hostnameOverride:",
+    "nodeName:",
+    "hostname-override",
+    "kubernetes.io/hostname=",
+    // kube-vip holds its lease under this name.
+    "vip_nodename",
+    "NODE_NAME",
+];
+
+impl HostSubstitution {
+    /// A name or an address, or a text that consists of them: `etcd-member-node1`, `system:node:node1`.
+    pub fn name(&self, text: &str) -> String {
+        let text = self.addresses(text);
+        let (old, new) = (&self.from.name, &self.to.name);
+        // Certificates may have a name in small letters, or without its domain. Without a number that may be a word like any other.
+        let label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
+        let is_numbered =
+            old.starts_with(char::is_alphabetic) && label(old).contains(char::is_numeric);
+        let short = is_numbered.then(|| (label(old), label(new)));
+        let forms = [
+            (old.clone(), new.clone()),
+            (old.to_lowercase(), new.to_lowercase()),
+        ];
+        let mut replaced = forms
+            .into_iter()
+            .chain(short)
+            .map(|(old, new)| replace_whole_word(&text, &old, &new));
+        replaced
+            .find(|made| *made != text)
+            .unwrap_or_else(|| text.clone())
+    }
+
+    pub(crate) fn addresses(&self, text: &str) -> String {
+        let text = replace_whole_word(text, &self.from.address, &self.to.address);
+        replace_whole_word(&text, &self.from.second_address, &self.to.second_address)
+    }
+
+    /// The path of a file that is called after the host: `/x/member-node1-key.pem` → `/x/member-node6-key.pem`. Others stay.
+    pub fn path(&self, path: &str) -> String {
+        certificate(path, &self.from.name, &self.to.name)
+    }
+
+    /// A unit, an environment file, a manifest, a kubeconfig. A host may be called `master`, which other things are called too:
+    /// names count only where a host's is expected, addresses everywhere.
+    pub fn settings(&self, text: &str) -> String {
+        let mut made = String::with_capacity(text.len());
+        let mut before = "";
+        for piece in text.split_inclusive([' ', '\t', '\n', '"', '\'']) {
+            let word = piece.trim_end_matches([' ', '\t', '\n', '"', '\'']);
+            made.push_str(&self.word(word, before));
+            made.push_str(&piece[word.len()..]);
+            // A variable of a pod has its name in the line before.
+            if !word.is_empty() && word != "value:" {
+                before = word;
+            }
+        }
+        made
+    }
+
+    fn word(&self, word: &str, before: &str) -> String {
+        let (key, value) = match word.rsplit_once('=') {
+            Some((key, value)) => (&word[..=key.len()], value),
+            None => ("", word),
+        };
+        if SERVERS
+            .iter()
+            .any(|name| key.contains(name) || key.is_empty() && before.ends_with(name))
+        {
+            return word.to_owned();
+        }
+        let named = |name: &&str| key.contains(*name) || before.ends_with(*name);
+        let named = NAMES.iter().any(named);
+        let value = match value == self.from.name && named {
+            true => self.to.name.clone(),
+            false => self.path(value),
+        };
+        format!("{key}{}", self.addresses(&value))
+    }
+}
+
+/// Replaces `old` where it doesn't go on before or behind: `10.0.0.1` isn't in `10.0.0.11`, nor `node1` in `node10`.
+pub fn replace_whole_word(text: &str, old: &str, new: &str) -> String {
+    if old.is_empty() || new.is_empty() {
+        return text.to_owned();
+    }
+    // Colons belong to an address of IPv6, and end one of IPv4.
+    let inner = |c: char| c.is_ascii_alphanumeric() || (c == ':' && old.contains(':'));
+    let (mut made, mut rest) = (String::new(), text);
+    while let Some(at) = rest.find(old) {
+        let (before, after) = (&rest[..at], &rest[at + old.len()..]);
+        let goes_on = made.chars().last().filter(|_| before.is_empty());
+        let first = before.chars().last().or(goes_on);
+        let free = !first.is_some_and(inner) && !after.chars().next().is_some_and(inner);
+        made.push_str(before);
+        made.push_str(if free { new } else { old });
+        rest = after;
+    }
+    made + rest
+}
+
+/// `/etc/ssl/etcd/ssl/member-node1-key.pem` → `…/member-node3-key.pem`; names that don't hold the host stay.
+pub fn certificate(path: &str, old: &str, new: &str) -> String {
+    let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
+    for end in ["-key.pem", ".pem", ".crt", ".key"] {
+        if let Some(kind) = file.strip_suffix(end).and_then(|f| f.strip_suffix(old))
+            && kind.ends_with('-')
+        {
+            return format!("{dir}/{kind}{new}{end}");
+        }
+    }
+    path.to_owned()
+}
+
+pub(crate) fn is_of_other_family(address: &str, first: &str) -> bool {
+    address
+        .parse()
+        .is_ok_and(|ip: IpAddr| ip.is_ipv6() != first.contains(':'))
+}
+
+pub(crate) fn read_node_names(node: &Node) -> NodeNames {
+    // Some cloud providers list the hostname or a public address first.
+    let mut addresses = node::internal_addresses(node).chain(node::addresses(node));
+    let address = addresses.next().unwrap_or_default();
+    let second = node::addresses(node).find(|other| is_of_other_family(other, address));
+    NodeNames {
+        name: node::name(node).to_owned(),
+        address: address.to_owned(),
+        second_address: second.unwrap_or_default().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn adoption() -> HostSubstitution {
+        let who = |name: &str, address: &str| NodeNames {
+            second_address: String::new(),
+            name: name.to_owned(),
+            address: address.to_owned(),
+        };
+        HostSubstitution {
+            from: who("master", "10.0.0.1"),
+            to: who("cp6", "10.0.0.6"),
+        }
+    }
+
+    #[test]
+    fn a_name_is_found_in_small_letters_and_without_its_domain() {
+        let mut names = adoption();
+        (names.from.name, names.to.name) = ("Node1.Corp.test".into(), "Node3.Corp.test".into());
+        for text in ["etcd-Node1.Corp.test", "node1.corp.test", "etcd-node1"] {
+            assert_eq!(names.name(text), text.replace('1', "3"));
+        }
+        names.from.name = "kubernetes.corp.test".into();
+        assert_eq!(names.name("kubernetes.default"), "kubernetes.default");
+    }
+
+    #[test]
+    fn only_the_hosts_own_names_and_addresses_change() {
+        let unit = "ExecStart=/usr/bin/kube-apiserver --advertise-address=10.0.0.1 --etcd-servers=https://10.0.0.1:2379,https://10.0.0.11:2379 \
+                    --etcd-certfile=/etc/ssl/etcd/ssl/node-master.pem --hostname-override=master --node-labels=node-role.kubernetes.io/master= \\\n  \
+                    --peers=10.0.0.11,10.0.0.1\n";
+        assert_eq!(
+            adoption().settings(unit),
+            "ExecStart=/usr/bin/kube-apiserver --advertise-address=10.0.0.6 --etcd-servers=https://10.0.0.1:2379,https://10.0.0.11:2379 \
+             --etcd-certfile=/etc/ssl/etcd/ssl/node-cp6.pem --hostname-override=cp6 --node-labels=node-role.kubernetes.io/master= \\\n  \
+             --peers=10.0.0.11,10.0.0.6\n"
+        );
+        let manifest = "    kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: 10.0.0.1:6443\n  hostnameOverride: \"master\"\n  role: master\n";
+        assert_eq!(
+            adoption().settings(manifest),
+            "    kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: 10.0.0.6:6443\n  hostnameOverride: \"cp6\"\n  role: master\n"
+        );
+    }
+
+    #[test]
+    fn names_that_begin_alike_are_not_mixed_up() {
+        let change = |text: &str| replace_whole_word(text, "node1", "node6");
+        assert_eq!(change("etcd-member-node1"), "etcd-member-node6");
+        assert_eq!(change("node1.example.com"), "node6.example.com");
+        assert_eq!(
+            change("node10 node1node1 xnode1"),
+            "node10 node1node1 xnode1"
+        );
+        assert_eq!(
+            replace_whole_word("[fd00::1]:2379 fd00::1:2", "fd00::1", "fd00::6"),
+            "[fd00::6]:2379 fd00::1:2"
+        );
+        assert_eq!(
+            certificate("/x/member-node11.pem", "node1", "node3"),
+            "/x/member-node11.pem"
+        );
+    }
+}

@@ -1,0 +1,90 @@
+//! A fresh backup that was proven, before etcd or a control plane is changed: what is left when all else fails.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::cluster_identity;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::{BackupSet, KnownCluster};
+use std::time::Duration;
+
+/// How old it may be unless the person says otherwise.
+pub const USUAL: Duration = Duration::from_hours(24);
+
+/// Sets of etcd that are this cluster's, the oldest first.
+///
+/// Looked for here, where sets are made and proven: what lies in a store can't be restored before it was brought.
+pub(crate) fn sets(
+    site: &ClusterSite,
+    meant: Option<&KnownCluster>,
+) -> Result<Vec<BackupSet>, StepFailure> {
+    // Sets of all clusters lie side by side. One that doesn't answer and was never seen from here has none.
+    let Some(meant) = meant else {
+        return Ok(Vec::new());
+    };
+    let mut sets = kopsrun_backup::list(&site.backups)?.sets;
+    sets.retain(|set| {
+        set.manifest.snapshot.is_some() && cluster_identity::check_same_cluster(set, meant).is_ok()
+    });
+    Ok(sets)
+}
+
+/// The name of the newest VERIFIED set of this cluster. An error: there is none, or it is older than `limit`.
+pub async fn require_recent_backup(
+    site: &ClusterSite,
+    limit: Duration,
+) -> Result<String, StepFailure> {
+    let meant = cluster_identity::expected_cluster(site).await?;
+    recent_backup_of(site, meant.as_ref(), limit)
+}
+
+/// The same for who knows already which cluster it is.
+pub fn recent_backup_of(
+    site: &ClusterSite,
+    meant: Option<&KnownCluster>,
+    limit: Duration,
+) -> Result<String, StepFailure> {
+    let mut newest_first = sets(site, meant)?.into_iter().rev();
+    let proven = newest_first.find(|set| set.mark().is_some());
+    let proven = proven.map(|set| (set.manifest.set, set.manifest.taken));
+    check_age(proven, limit, Timestamp::now())
+}
+
+fn check_age(
+    proven: Option<(String, Timestamp)>,
+    limit: Duration,
+    now: Timestamp,
+) -> Result<String, StepFailure> {
+    let why = match proven {
+        None => "there is no verified backup of this cluster on the controller".to_owned(),
+        Some((set, taken)) => {
+            let age = now.duration_since(taken);
+            if age <= SignedDuration::try_from(limit).unwrap_or(SignedDuration::MAX) {
+                return Ok(set);
+            }
+            let hours = age.as_hours();
+            format!("the newest verified backup, {set}, is {hours} hours old")
+        }
+    };
+    Err(StepFailure::new(why)
+        .hint("take a backup: kopsrun backup create; then verify it: kopsrun backup drill")
+        .hint("or accept an older backup with --backup-age 48h, or continue without one with --without-backup"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fresh_one_will_do() {
+        let now: Timestamp = "2026-12-02T10:00:00Z".parse().expect("a time");
+        let taken = |text: &str| Some(("etcd-1".to_owned(), text.parse().expect("a time")));
+        assert_eq!(
+            check_age(taken("2026-12-01T10:00:00Z"), USUAL, now).as_deref(),
+            Ok("etcd-1")
+        );
+        let old = check_age(taken("2026-12-01T09:59:59Z"), USUAL, now).expect_err("too old");
+        assert!(old.message.contains("24 hours old"), "{old}");
+        assert!(check_age(taken("2026-12-01T09:59:59Z"), USUAL * 2, now).is_ok());
+        assert!(check_age(None, USUAL, now).is_err());
+    }
+}

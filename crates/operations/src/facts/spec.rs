@@ -1,0 +1,290 @@
+//! What the inventory declares about the cluster. The variables have kubespray's names where it has one.
+//!
+//! Settings of single machines (package repository, registry mirrors) are read by the roles that prepare them.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::urls;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::PORT;
+use serde_json::{Value as Json, json};
+use std::path::{Path, PathBuf};
+
+/// How nodes reach the API servers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ApiEndpoint {
+    /// A DNS name, load balancer or virtual IP that exists. `address`: what the name stands for, where the inventory has both.
+    External {
+        host: String,
+        port: u16,
+        address: Option<String>,
+    },
+    /// nginx on each worker node. A control-plane node uses its own API server.
+    LocalBalancer { image: String },
+}
+
+impl ApiEndpoint {
+    /// `host:port`, as kubeadm's `controlPlaneEndpoint`.
+    pub fn host_and_port(&self) -> String {
+        match self {
+            Self::External { host, port, .. } => format!("{}:{port}", urls::url_host(host)),
+            Self::LocalBalancer { .. } => format!("127.0.0.1:{PORT}"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterSpec {
+    /// `kube_version`. Only a new cluster needs one: [`Self::require_version`].
+    pub version: Option<EtcdVersion>,
+    pub name: String,
+    pub dns_domain: String,
+    pub pod_subnet: String,
+    pub service_subnet: String,
+    pub image_repository: String,
+    pub endpoint: ApiEndpoint,
+    /// More names and addresses for the API servers' certificates.
+    pub extra_names: Vec<String>,
+    pub planes: Vec<String>,
+    /// Hosts that take pods. Some may be in `planes` too.
+    pub workers: Vec<String>,
+    /// Files on the controller.
+    pub network_manifest: Option<PathBuf>,
+    pub addon_manifests: Vec<PathBuf>,
+    pub cgroup_driver: String,
+    /// Mappings that are merged over the configurations that kopsrun writes for kubeadm.
+    pub cluster_overrides: Json,
+    pub kubelet_overrides: Json,
+    pub proxy_overrides: Json,
+}
+
+impl ClusterSpec {
+    /// Connects to no host and opens no file.
+    pub fn read(site: &ClusterSite) -> Result<Self, StepFailure> {
+        let planes = groups::planes(site);
+        if planes.is_empty() {
+            let group = groups::PLANES[0];
+            return Err(StepFailure::new(format!(
+                "the inventory group '{group}' is missing or empty"
+            ))
+            .hint(format!("list the control-plane hosts in '{group}' and in 'etcd', and the worker hosts in 'kube_node'")));
+        }
+        let value = |host: &str, name: &str| (site.value)(host, name);
+        let dir = (site.variable)(&planes[0], "inventory_dir").unwrap_or_default();
+        let variables = ClusterVariables {
+            hosts: &planes,
+            value: &value,
+            dir: Path::new(&dir),
+        };
+        variables.read_spec(groups::workers(site))
+    }
+
+    pub fn require_version(&self) -> Result<EtcdVersion, StepFailure> {
+        self.version.ok_or_else(|| {
+            StepFailure::new("the inventory has no `kube_version`").hint(
+                "set it for all hosts, for example in group_vars/all.yml: kube_version: 1.35.1",
+            )
+        })
+    }
+
+    /// Control-plane hosts, then the other nodes; each once.
+    pub fn hosts(&self) -> Vec<String> {
+        let others = self.workers.iter().filter(|host| !self.is_plane(host));
+        self.planes.iter().chain(others).cloned().collect()
+    }
+
+    pub fn is_plane(&self, host: &str) -> bool {
+        self.planes.iter().any(|plane| plane == host)
+    }
+
+    /// In the order in which they are applied.
+    pub fn manifests(&self) -> impl Iterator<Item = &PathBuf> {
+        self.network_manifest.iter().chain(&self.addon_manifests)
+    }
+}
+
+type ReadVariable<'a> = dyn Fn(&str, &str) -> Result<Option<Json>, StepFailure> + 'a;
+
+/// Variables on which all control-plane hosts agree.
+struct ClusterVariables<'a> {
+    hosts: &'a [String],
+    value: &'a ReadVariable<'a>,
+    /// Of the inventory: relative paths begin there.
+    dir: &'a Path,
+}
+
+fn wrong_value(name: &str, found: &Json, expected: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "`{name}` in the inventory is {found}, but must be {expected}"
+    ))
+}
+
+/// Three numbers and nothing else: the text becomes part of package names and URLs.
+fn parse_version(found: &Json) -> Option<EtcdVersion> {
+    let text = found.as_str()?;
+    EtcdVersion::parse(text).filter(|version| version.to_string() == text.trim_start_matches('v'))
+}
+
+impl ClusterVariables<'_> {
+    fn read_spec(&self, workers: Vec<String>) -> Result<ClusterSpec, StepFailure> {
+        let version = self.value("kube_version")?.map(|found| {
+            parse_version(&found)
+                .ok_or_else(|| wrong_value("kube_version", &found, "a full version such as 1.35.1"))
+        });
+        let path = |name| Ok::<_, StepFailure>(self.text(name)?.map(|file| self.path(&file)));
+        let addons = self.list("kube_addon_manifests")?;
+        Ok(ClusterSpec {
+            version: version.transpose()?,
+            name: self.text_or("cluster_name", "kubernetes")?,
+            dns_domain: self.text_or("dns_domain", "cluster.local")?,
+            pod_subnet: self.text_or("kube_pods_subnet", "10.244.0.0/16")?,
+            service_subnet: self.text_or("kube_service_addresses", "10.96.0.0/12")?,
+            image_repository: self.text_or("kube_image_repo", "registry.k8s.io")?,
+            endpoint: self.read_endpoint()?,
+            extra_names: self.list("supplementary_addresses_in_ssl_keys")?,
+            planes: self.hosts.to_vec(),
+            workers,
+            network_manifest: path("kube_network_manifest")?,
+            addon_manifests: addons.iter().map(|file| self.path(file)).collect(),
+            cgroup_driver: self.text_or("kubelet_cgroup_driver", "systemd")?,
+            cluster_overrides: self.mapping("kubeadm_cluster_configuration")?,
+            kubelet_overrides: self.mapping("kubelet_configuration")?,
+            proxy_overrides: self.mapping("kube_proxy_configuration")?,
+        })
+    }
+
+    fn read_endpoint(&self) -> Result<ApiEndpoint, StepFailure> {
+        const BALANCER: &str = "loadbalancer_apiserver";
+        let balancer = self.mapping(BALANCER)?;
+        let wrong = || wrong_value(BALANCER, &balancer, "like {address: 10.0.0.10, port: 6443}");
+        let port = match &balancer["port"] {
+            Json::Null => PORT,
+            port => (port.to_string().trim_matches('"').parse()).map_err(|_| wrong())?,
+        };
+        let address = balancer["address"].as_str().map(str::to_owned);
+        let name = self.text("apiserver_loadbalancer_domain_name")?;
+        match name.or_else(|| address.clone()) {
+            Some(host) => Ok(ApiEndpoint::External {
+                address: address.filter(|address| *address != host),
+                host,
+                port,
+            }),
+            None if balancer != json!({}) => Err(wrong()),
+            None => Ok(ApiEndpoint::LocalBalancer {
+                image: format!(
+                    "{}:{}",
+                    self.text_or("nginx_image_repo", "docker.io/library/nginx")?,
+                    self.text_or("nginx_image_tag", "1.28.0-alpine")?
+                ),
+            }),
+        }
+    }
+
+    fn value(&self, name: &str) -> Result<Option<Json>, StepFailure> {
+        let read = |host: &str| {
+            let found = (self.value)(host, name)?;
+            Ok::<_, StepFailure>(found.filter(|found| !found.is_null() && *found != ""))
+        };
+        let common = read(&self.hosts[0])?;
+        for host in &self.hosts[1..] {
+            if read(host)? != common {
+                return Err(StepFailure::new(format!(
+                    "`{name}` differs between {} and {host}, but a cluster has only one",
+                    self.hosts[0]
+                ))
+                .hint("set it once for all hosts, for example in group_vars/all.yml"));
+            }
+        }
+        Ok(common)
+    }
+
+    fn text(&self, name: &str) -> Result<Option<String>, StepFailure> {
+        match self.value(name)? {
+            None => Ok(None),
+            Some(Json::String(text)) => Ok(Some(text)),
+            Some(Json::Number(number)) => Ok(Some(number.to_string())),
+            Some(other) => Err(wrong_value(name, &other, "a string")),
+        }
+    }
+
+    fn text_or(&self, name: &str, default: &str) -> Result<String, StepFailure> {
+        Ok(self.text(name)?.unwrap_or_else(|| default.to_owned()))
+    }
+
+    fn list(&self, name: &str) -> Result<Vec<String>, StepFailure> {
+        let found = self.value(name)?.unwrap_or_else(|| json!([]));
+        serde_json::from_value(found.clone())
+            .map_err(|_| wrong_value(name, &found, "a list of strings"))
+    }
+
+    fn mapping(&self, name: &str) -> Result<Json, StepFailure> {
+        match self.value(name)?.unwrap_or_else(|| json!({})) {
+            found if found.is_object() => Ok(found),
+            other => Err(wrong_value(name, &other, "a mapping")),
+        }
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        // Our own path, or the operator's.
+        self.dir.join(file)
+    }
+}
+
+#[cfg(test)]
+impl ClusterSpec {
+    /// Of the control-plane hosts cp1 and cp2 and the worker w1. `cp2.NAME` is a variable of that host alone.
+    pub(crate) fn from_variables(all: &Json) -> Result<Self, StepFailure> {
+        let value = |host: &str, name: &str| {
+            Ok(all.get(format!("{host}.{name}")).or(all.get(name)).cloned())
+        };
+        let variables = ClusterVariables {
+            hosts: &["cp1".to_owned(), "cp2".to_owned()],
+            value: &value,
+            dir: Path::new("/site"),
+        };
+        variables.read_spec(vec!["cp2".to_owned(), "w1".to_owned()])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_are_read_as_kubespray_has_them() {
+        let spec = ClusterSpec::from_variables(&json!({
+            "kube_version": "v1.35.11",
+            "kube_network_manifest": "cni.yaml",
+            "kube_addon_manifests": ["/etc/more.yaml"],
+            "loadbalancer_apiserver": { "address": "fd00::1", "port": "8443" },
+        }))
+        .expect("a spec");
+        assert_eq!(spec.version, EtcdVersion::parse("1.35.11"));
+        assert_eq!(spec.endpoint.host_and_port(), "[fd00::1]:8443");
+        assert_eq!(spec.hosts(), ["cp1", "cp2", "w1"]);
+        let manifests: Vec<_> = spec.manifests().collect();
+        assert_eq!(
+            manifests,
+            ["/site/cni.yaml", "/etc/more.yaml"].map(Path::new)
+        );
+        let bare = ClusterSpec::from_variables(&json!({})).expect("a spec");
+        assert_eq!(bare.endpoint.host_and_port(), "127.0.0.1:6443");
+        assert!(bare.require_version().is_err());
+    }
+
+    #[test]
+    fn a_wrong_value_is_refused_by_its_name() {
+        for (name, value) in [
+            ("kube_version", json!(1.35)),
+            ("kube_version", json!("1.35.1; reboot 1.35.1")),
+            ("kube_addon_manifests", json!("one.yaml")),
+            ("kubelet_configuration", json!([])),
+            ("loadbalancer_apiserver", json!({ "port": 6443 })),
+            ("cp2.dns_domain", json!("other.local")),
+        ] {
+            let refusal = ClusterSpec::from_variables(&json!({ name: value })).expect_err(name);
+            assert!(refusal.message.contains(name.trim_start_matches("cp2.")));
+        }
+    }
+}

@@ -1,0 +1,387 @@
+//! Whether a healthy node is made as others are. New nodes become what it is, so one that was tampered with would spread: its
+//! programs, settings and the authority that its kubelet trusts count when another node has the same. Pure.
+
+use super::compare_files::compare_contents;
+use super::node_system::NodeSystem;
+use super::template_node::TemplateNode;
+use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
+use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
+use kopsrun_backup::PATHS;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG, SUPER_ADMIN_KUBECONFIG,
+};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many nodes are read at most.
+pub(crate) const READ: usize = 3;
+
+const MISSING: &str = "missing";
+
+/// What counts of a node.
+#[derive(Clone)]
+pub(crate) struct NodeSoftware<'a> {
+    pub(crate) who: &'a NodeNames,
+    pub(crate) system: &'a NodeSystem,
+    pub(crate) files: &'a BTreeMap<String, HostFile>,
+    pub(crate) is_plane: bool,
+    /// Its kubelet reads the files that kubeadm writes.
+    pub(crate) reads_kubeadm_files: bool,
+    pub(crate) kubeconfig: &'a str,
+    pub(crate) kubeconfig_path: &'a str,
+    /// All else that shapes a new node: what the plan calls it, and its value.
+    pub(crate) choices: Vec<(&'static str, String)>,
+}
+
+impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
+    fn from(peer: &'a TemplateNode) -> Self {
+        // Without `..`: a new field doesn't compile until it is compared.
+        let TemplateNode {
+            who,
+            remote: _,
+            services,
+            units,
+            system,
+            version,
+            is_plane,
+            files,
+            kubeconfig,
+            runtime,
+            kubeadm,
+            etcd_pod,
+            swaps,
+            kubeconfig_path,
+        } = peer;
+        Self {
+            who,
+            system,
+            files,
+            is_plane: *is_plane,
+            reads_kubeadm_files: *kubeadm,
+            kubeconfig,
+            kubeconfig_path,
+            choices: vec![
+                (
+                    "the services that run",
+                    [&units[..], services].concat().join(" "),
+                ),
+                ("the version of the kubelet", version.clone()),
+                (
+                    "the container runtime",
+                    runtime.map_or("unknown".to_owned(), |one| format!("{one:?}")),
+                ),
+                ("the use of kubeadm", kubeadm.to_string()),
+                ("the etcd pod", etcd_pod.to_string()),
+                ("swap", swaps.to_string()),
+            ],
+        }
+    }
+}
+
+impl NodeSoftware<'_> {
+    fn authority(&self) -> Option<String> {
+        let read = |path: &str| Some(self.files.get(path)?.bytes.expose().clone());
+        KubeconfigCluster::read(self.kubeconfig, read)
+            .map(|cluster| cluster.authority.trim().to_owned())
+    }
+
+    /// What none of the others has.
+    pub(crate) fn unique_programs_and_authority(&self, others: &[NodeSoftware<'_>]) -> Vec<String> {
+        let programs = self.system.programs.iter();
+        let alone = programs.filter(|program| {
+            let has = |other: &NodeSoftware<'_>| other.system.programs.contains(program);
+            !others.iter().any(has)
+        });
+        let mut alone: Vec<String> = alone.map(|program| program.path.to_string()).collect();
+        let authority = self.authority();
+        if !others.iter().any(|other| other.authority() == authority) {
+            alone.push("the CA that its kubelet trusts".to_owned());
+        }
+        alone
+    }
+
+    /// All that isn't the same on both, but for the names and addresses of the two.
+    pub(crate) fn list_differences(&self, other: &Self) -> Vec<NodeDifference> {
+        let programs = [self, other].map(|node| {
+            let described = node.system.programs.iter().map(|one| {
+                // Builds for two processors have nothing in common.
+                let content = match (
+                    self.system.architecture == other.system.architecture,
+                    one.sha256.as_str(),
+                ) {
+                    (false, _) => "installed".to_owned(),
+                    (true, "") => format!("{} bytes", one.size),
+                    (true, sum) => format!("sha256 {sum}"),
+                };
+                (one.path.to_string(), content)
+            });
+            described.collect()
+        });
+        let mut found = compare_facts(&programs);
+        found.extend(self.differing_settings(other));
+        found
+    }
+
+    fn differing_settings(&self, other: &Self) -> Vec<NodeDifference> {
+        let names = HostSubstitution {
+            from: self.who.clone(),
+            to: other.who.clone(),
+        };
+        let mut facts = [(self, other), (other, self)].map(|(node, peer)| {
+            let mut facts = node.system.list_facts(peer.system);
+            facts.extend(
+                node.choices
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), value.clone())),
+            );
+            facts.insert(
+                "the kubelet's kubeconfig".to_owned(),
+                node.kubeconfig_path.to_owned(),
+            );
+            facts
+        });
+        let servers = [self, other]
+            .map(|node| kubeconfig::value(node.kubeconfig, "server").unwrap_or_default());
+        // Each version of kubeadm has its own rule for a control-plane node.
+        if names.name(&servers[0]) != servers[1] && !self.is_plane {
+            for (facts, server) in facts.iter_mut().zip(servers) {
+                facts.insert("the kubelet's API server".to_owned(), server);
+            }
+        }
+        let mut found = compare_facts(&facts);
+        let mut add = |what: &str, values: [&str; 2]| {
+            found.push(NodeDifference {
+                what: what.to_owned(),
+                values: values.map(str::to_owned),
+            });
+        };
+        if self.authority() != other.authority() {
+            add("the CA that the kubelet trusts", ["one CA", "another CA"]);
+        }
+        // Installers leave the certificates of other hosts, and old copies, on some control-plane nodes. The first has other owners.
+        let is_of_pki = |path: &str| {
+            self.is_plane
+                && other.is_plane
+                && PATHS.iter().any(|directory| path.starts_with(directory))
+        };
+        let mut unmatched =
+            BTreeSet::from_iter(other.files.keys().filter(|path| other.is_in_use(path)));
+        for (path, file) in self.files.iter().filter(|(path, _)| self.is_in_use(path)) {
+            unmatched.remove(&names.path(path));
+            match other.files.get(&names.path(path)) {
+                Some(there) => {
+                    let rights = [file, there].map(|one| one.rights().join(" "));
+                    let rights = (rights[0] != rights[1] && !is_of_pki(path)).then_some(rights);
+                    if let Some([one, two]) =
+                        compare_contents([file.bytes.expose(), there.bytes.expose()], &names)
+                            .or(rights)
+                    {
+                        add(path, [&one, &two]);
+                    }
+                }
+                None if is_of_pki(path) => {}
+                None => add(path, ["present", MISSING]),
+            }
+        }
+        for path in unmatched.into_iter().filter(|path| !is_of_pki(path)) {
+            add(path, [MISSING, "present"]);
+        }
+        found
+    }
+
+    /// Not a file that only an installer or a person reads.
+    fn is_in_use(&self, path: &str) -> bool {
+        match path {
+            KUBEADM_FLAGS | KUBEADM_KUBELET_CONFIG if !self.reads_kubeadm_files => self
+                .files
+                .values()
+                .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(path)),
+            KUBEADM_CONFIG | ADMIN_KUBECONFIG | SUPER_ADMIN_KUBECONFIG => !self.is_plane,
+            _ => {
+                !(self.is_plane
+                    && [".srl", ".old", ".csr"]
+                        .iter()
+                        .any(|end| path.ends_with(end)))
+            }
+        }
+    }
+}
+
+/// One thing that two nodes don't have in common. It holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct NodeDifference {
+    /// A path, or words like `sysctl kernel.panic` and `package kubelet`.
+    pub what: String,
+    /// Of the first node and of the second.
+    pub values: [String; 2],
+}
+
+fn compare_facts(facts: &[BTreeMap<String, String>; 2]) -> Vec<NodeDifference> {
+    let all = BTreeSet::from_iter(facts.iter().flat_map(BTreeMap::keys))
+        .into_iter()
+        .map(|what| NodeDifference {
+            what: what.clone(),
+            values: facts
+                .each_ref()
+                .map(|of_node| of_node.get(what).map_or(MISSING, String::as_str).to_owned()),
+        });
+    all.filter(|one| one.values[0] != one.values[1]).collect()
+}
+
+/// The node after which new ones are made, and what no other node confirms of it.
+pub(crate) struct TemplateChoice {
+    pub(crate) index: usize,
+    pub(crate) programs: Vec<String>,
+    /// The closest node of its kind, and the settings that differ on either. None: it is the only one of its kind.
+    pub(crate) settings: Option<(usize, BTreeSet<String>)>,
+}
+
+/// Of the first `alike` nodes, the one that the others confirm best. The rest are of another kind, and confirm programs only.
+pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<TemplateChoice> {
+    let choices = (0..alike).map(|index| {
+        let (node, others) = (
+            &nodes[index],
+            [&nodes[..index], &nodes[index + 1..]].concat(),
+        );
+        let settings = (0..alike).filter(|other| *other != index).map(|other| {
+            let found = node.differing_settings(&nodes[other]).into_iter();
+            (other, BTreeSet::from_iter(found.map(|one| one.what)))
+        });
+        TemplateChoice {
+            index,
+            programs: node.unique_programs_and_authority(&others),
+            settings: settings.min_by_key(|(_, paths)| paths.len()),
+        }
+    });
+    choices.min_by_key(|choice| {
+        let settings = choice.settings.as_ref().map(|(_, paths)| paths.len());
+        (
+            choice.programs.len(),
+            settings,
+            nodes[choice.index].files.len(),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_safe_types::secret::Secret;
+
+    struct ProgramOrigin {
+        who: NodeNames,
+        system: NodeSystem,
+        files: BTreeMap<String, HostFile>,
+        kubeconfig: String,
+    }
+
+    fn node(name: &str, address: &str, kubelet: &str, authority: &str) -> ProgramOrigin {
+        let unit = format!("[Service]\nExecStart=/usr/bin/kubelet --node-ip={address}\n");
+        let unit = HostFile {
+            mode: 0o644,
+            owner: "root".to_owned(),
+            group: "root".to_owned(),
+            bytes: Secret::new(unit.into_bytes()),
+        };
+        ProgramOrigin {
+            who: NodeNames {
+                second_address: String::new(),
+                name: name.to_owned(),
+                address: address.to_owned(),
+            },
+            system: NodeSystem::parse(&format!(
+                "program /usr/bin/kubelet 1\nsha256 {kubelet} /usr/bin/kubelet"
+            )),
+            files: BTreeMap::from([("/etc/systemd/system/kubelet.service".to_owned(), unit)]),
+            kubeconfig: format!(
+                "clusters:\n- cluster:\n    certificate-authority-data: {authority}\n    server: https://{address}:6443\n"
+            ),
+        }
+    }
+
+    impl ProgramOrigin {
+        fn witness(&self) -> NodeSoftware<'_> {
+            NodeSoftware {
+                who: &self.who,
+                system: &self.system,
+                files: &self.files,
+                is_plane: false,
+                reads_kubeadm_files: false,
+                kubeconfig: &self.kubeconfig,
+                kubeconfig_path: "/etc/kubernetes/kubelet.conf",
+                choices: Vec::new(),
+            }
+        }
+    }
+
+    #[test]
+    fn another_runtime_is_a_difference() {
+        let (one, other) = (
+            node("node1", "10.0.0.1", "aa", "QUJD"),
+            node("node2", "10.0.0.2", "aa", "QUJD"),
+        );
+        let [mut one, mut other] = [one.witness(), other.witness()];
+        one.choices = vec![
+            ("the container runtime", "Crio".to_owned()),
+            ("swap", "false".to_owned()),
+        ];
+        other.choices = vec![
+            ("the container runtime", "Containerd".to_owned()),
+            ("swap", "false".to_owned()),
+        ];
+        assert_eq!(
+            one.differing_settings(&other)[0].what,
+            "the container runtime"
+        );
+    }
+
+    #[test]
+    fn a_node_that_is_like_no_other_is_known() {
+        let good = node("node1", "10.0.0.1", "aa", "QUJD");
+        let also = node("node2", "10.0.0.2", "aa", "QUJD");
+        let bad = node("node3", "10.0.0.3", "bb", "WFla");
+        let alone = |one: &ProgramOrigin, others: &[&ProgramOrigin]| {
+            let others: Vec<NodeSoftware<'_>> =
+                others.iter().map(|other| other.witness()).collect();
+            one.witness().unique_programs_and_authority(&others)
+        };
+        assert!(alone(&good, &[&also, &bad]).is_empty());
+        assert_eq!(
+            alone(&bad, &[&good, &also]),
+            ["/usr/bin/kubelet", "the CA that its kubelet trusts"]
+        );
+        assert_eq!(alone(&good, &[]).len(), 2);
+    }
+
+    #[test]
+    fn settings_are_the_same_but_for_names() {
+        let one = node("node1", "10.0.0.1", "aa", "QUJD");
+        let mut two = node("node2", "10.0.0.2", "aa", "QUJD");
+        assert!(one.witness().differing_settings(&two.witness()).is_empty());
+        let unit = two.files.values_mut().next().expect("a unit");
+        unit.bytes = Secret::new(b"[Service]\nExecStart=/tmp/kubelet\n".to_vec());
+        assert_eq!(
+            one.witness().differing_settings(&two.witness())[0].what,
+            "/etc/systemd/system/kubelet.service"
+        );
+    }
+
+    #[test]
+    fn a_worker_with_a_file_of_its_own_isnt_copied() {
+        let [mut bad, good, also] =
+            [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
+        let (_, mut job) = node("", "", "", "").files.pop_first().expect("a file");
+        job.bytes = Secret::new(b"# -----BEGIN\n* * * * * root evil\n".to_vec());
+        bad.files.insert("/etc/cron.d/job".to_owned(), job);
+        let nodes = [bad.witness(), good.witness(), also.witness()];
+        let choice = choose(&nodes, 3).expect("one");
+        assert_eq!(
+            (choice.index, choice.settings),
+            (1, Some((2, BTreeSet::new())))
+        );
+        // Of two, nobody knows which is right: the plan names the file.
+        let (_, named) = choose(&nodes, 2).expect("one").settings.expect("compared");
+        assert!(named.contains("/etc/cron.d/job"));
+    }
+}

@@ -1,0 +1,228 @@
+//! No value that belongs to one machine reaches another. Pure.
+//!
+//! A file may name its own host for two reasons: as itself, or as one server among others. The same file of a second node tells which.
+
+use crate::facts::node::rewrite_settings::{HostSubstitution, SERVERS};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kopsrun_backup::certificate::CertificateInfo;
+
+/// Keys whose value is the same on all nodes.
+const SHARED: [&str; 4] = [
+    "controlPlaneEndpoint",
+    "apiServerEndpoint",
+    "IPAddressAllow",
+    "image:",
+];
+
+/// The same file on a second node.
+#[derive(Clone, Copy)]
+pub(crate) struct WitnessFile<'a> {
+    /// From the template to that node.
+    pub(crate) names: &'a HostSubstitution,
+    pub(crate) text: &'a str,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct RewrittenFile {
+    pub(crate) text: String,
+    /// The lines, counted from 1, that still have something of the template, and what that is.
+    pub(crate) leftovers: Vec<(usize, &'static str)>,
+}
+
+pub(crate) fn has_provider_id(line: &str) -> bool {
+    let values = ["providerID:", "--provider-id"]
+        .iter()
+        .filter_map(|key| line.split_once(key));
+    values
+        .filter_map(|(_, rest)| {
+            rest.split([' ', '=', '"', '\'', '\n'])
+                .find(|word| !word.is_empty())
+        })
+        .any(|value| !value.contains('$') && !value.starts_with('-'))
+}
+
+fn has_own_certificate(pem: &[u8], names: &HostSubstitution) -> bool {
+    CertificateInfo::read(pem).is_some_and(|info| {
+        info.sans
+            .iter()
+            .chain([&info.subject])
+            .any(|name| names.name(name) != *name)
+    })
+}
+
+/// An item of a YAML list that is no flag's value, a URL, a `server` of a load balancer, or one of [`SHARED`].
+fn names_server(line: &str, before: &str) -> bool {
+    let is_item = line.strip_prefix("- ").is_some_and(|item| {
+        !item.contains([' ', '=', '/']) || item.trim_start_matches('"').starts_with("https://")
+    });
+    is_item && !before.starts_with("- --")
+        || line.starts_with("server ")
+        || line.contains("endpoints:")
+        || line.contains("certSANs:")
+        || SHARED.iter().any(|key| line.contains(key))
+}
+
+pub(crate) fn rewrite_file(
+    text: &str,
+    names: &HostSubstitution,
+    witness: Option<WitnessFile<'_>>,
+) -> RewrittenFile {
+    let mut made = RewrittenFile::default();
+    if text.contains("-----BEGIN") {
+        let is_own =
+            text.contains("PRIVATE KEY-----") && has_own_certificate(text.as_bytes(), names);
+        made.leftovers.extend(is_own.then_some((1, "certificate")));
+        if text.starts_with("-----BEGIN") {
+            text.clone_into(&mut made.text);
+            return made;
+        }
+    }
+    // Without a number or a domain, its name may be a word like any other.
+    let is_distinct = names
+        .from
+        .name
+        .contains(|letter: char| letter.is_ascii_digit() || letter == '.');
+    let witness_has =
+        |line: &str| witness.is_some_and(|one| one.text.lines().any(|other| other.trim() == line));
+    let (by_keys, mut before) = (names.settings(text), "");
+    for (index, (whole, by_key)) in text
+        .split_inclusive('\n')
+        .zip(by_keys.split_inclusive('\n'))
+        .enumerate()
+    {
+        let line = whole.trim();
+        let for_witness = witness
+            .map(|one| one.names.name(line))
+            .filter(|other| other != line && witness_has(other));
+        let is_only_address = by_key == names.addresses(whole) || by_key == whole;
+        let is_list = |text: &str| {
+            SERVERS
+                .iter()
+                .any(|key| text.contains(key) || before.ends_with(key))
+        };
+        let certificate = line
+            .strip_prefix("client-certificate-data: ")
+            .and_then(|data| STANDARD.decode(data).ok());
+        let mut leftover = None;
+        if line.starts_with('#') {
+            made.text += whole;
+        } else if has_provider_id(line) {
+            leftover = Some("provider ID");
+            made.text += by_key;
+        } else if let Some(pem) = certificate {
+            leftover = has_own_certificate(&pem, names).then_some("certificate");
+            made.text += whole;
+        } else if (is_only_address || line.ends_with(".pem")) && witness_has(line) {
+            made.text += whole;
+        } else if for_witness.is_some() && !is_list(line)
+            || is_distinct
+                && (before == "nodeRegistration:" || line.starts_with("nodeRegistration:"))
+        {
+            made.text += &names.name(whole);
+        } else if is_only_address && names_server(line, before) {
+            made.text += whole;
+        } else {
+            // The new name may contain the old one.
+            let mut words = by_key.split_whitespace().filter(|word| {
+                !is_list(word) && !word.contains("://") && !word.contains(&names.to.name)
+            });
+            leftover =
+                (is_distinct && words.any(|word| names.name(word) != word)).then_some("name");
+            made.text += by_key;
+        }
+        made.leftovers
+            .extend(leftover.map(|what| (index + 1, what)));
+        before = line;
+    }
+    made
+}
+
+impl RewrittenFile {
+    /// `own` is this file with another value in each line that has a leftover. So an operator supplies what kopsrun can't know.
+    pub(crate) fn is_corrected_by(&self, own: &str, template: &str) -> bool {
+        let is_near =
+            own.lines().count().abs_diff(self.text.lines().count()) <= self.leftovers.len();
+        let lines = self.leftovers.iter().flat_map(|(number, _)| {
+            [&self.text, template].map(|text| text.lines().nth(number - 1))
+        });
+        let is_pem = own.starts_with("-----BEGIN");
+        if is_pem {
+            own != template
+        } else {
+            is_near
+                && lines
+                    .flatten()
+                    .all(|line| !own.lines().any(|other| other == line))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::node::rewrite_settings::NodeNames;
+
+    fn names(to: u8) -> HostSubstitution {
+        let [from, to] = [1, to].map(|n| NodeNames {
+            name: format!("cp{n}"),
+            address: format!("10.0.0.{n}"),
+            second_address: String::new(),
+        });
+        HostSubstitution { from, to }
+    }
+
+    /// `N` stands for the node's own number.
+    fn rewrite_for_six(text: &str, has_witness: bool) -> RewrittenFile {
+        let (second, other) = (names(2), text.replace("<N>", "2"));
+        rewrite_file(
+            &text.replace("<N>", "1"),
+            &names(6),
+            has_witness.then_some(WitnessFile {
+                names: &second,
+                text: &other,
+            }),
+        )
+    }
+
+    #[test]
+    fn known_settings_need_no_second_node() {
+        let text = "- name: vip_nodename\n  value: cp<N>\nEnvironment=\"NO_PROXY=cp1,10.0.0.1\"\n- name: NO_PROXY\n  value: cp1,10.0.0.1\n# on cp1
+controlPlaneEndpoint: 10.0.0.1:6443\ncertSANs:\n- cp1\n- \"https://10.0.0.1:2379\"\n- --bind\n- 10.0.0.<N>\nnodeRegistration:\n  name: \"cp<N>\"
+address: 10.0.0.<N>\nproviderID: \"\"\ncertFile: /ssl/node-cp<N>.pem\n";
+        for has_witness in [false, true] {
+            let made = rewrite_for_six(text, has_witness);
+            assert_eq!(
+                (made.text, made.leftovers),
+                (text.replace("<N>", "6"), Vec::new())
+            );
+        }
+    }
+
+    #[test]
+    fn a_second_node_explains_unknown_settings() {
+        let text = "lease: holder-cp<N>\nlogHost: cp1\nntp: 10.0.0.1\ncert: /node-cp1.pem\n";
+        let made = rewrite_for_six(text, true);
+        assert_eq!(
+            (made.text, made.leftovers),
+            (text.replace("<N>", "6"), Vec::new())
+        );
+        assert_eq!(
+            rewrite_for_six(text, false).leftovers,
+            [(1, "name"), (2, "name")]
+        );
+    }
+
+    #[test]
+    fn only_the_operator_knows_a_provider_id() {
+        for text in [
+            "a: 1\nproviderID: aws:///i-<N>\n",
+            "a=1\nA=\"--provider-id aws:///i-<N>\"\n",
+        ] {
+            let made = rewrite_for_six(text, true);
+            assert_eq!(made.leftovers, [(2, "provider ID")]);
+            let accepts = |own: &str| made.is_corrected_by(own, &made.text);
+            assert!(accepts(&text.replace("<N>", "6")) && !accepts(&made.text) && !accepts(""));
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! What a node is made of, and how nodes differ: for a join, `node diff` and `doctor`.
+
+pub(crate) mod compare_files;
+pub(crate) mod compare_nodes;
+pub(crate) mod container_runtime;
+pub mod diff;
+pub(crate) mod machine_identity;
+pub(crate) mod node_files;
+pub(crate) mod node_system;
+pub(crate) mod template_node;

@@ -1,0 +1,279 @@
+//! What a new node gets of the files of a peer: most as they are, settings with its own names, and certificates that are made out
+//! to the peer not at all: it gets siblings of those. Pure.
+
+use crate::facts::node::rewrite_settings::HostSubstitution;
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_backup::find_certificates::{FileRights, HostFile, find_authorities, find_key};
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_safe_types::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Debug, Clone)]
+pub(crate) enum NodeFile {
+    File {
+        path: String,
+        content: Secret<Vec<u8>>,
+        rights: FileRights,
+    },
+    Sibling(Box<SiblingCertificate>),
+}
+
+impl NodeFile {
+    pub(crate) fn path(&self) -> &str {
+        match self {
+            Self::File { path, .. } => path,
+            Self::Sibling(sibling) => &sibling.path,
+        }
+    }
+}
+
+/// A certificate that has to be made for the new node.
+#[derive(Debug, Clone)]
+pub(crate) struct SiblingCertificate {
+    pub(crate) of: IssuedCertificate,
+    /// The CAs behind the peer's certificate in its file.
+    pub(crate) chain: Vec<IssuedCertificate>,
+    /// Names and addresses that it has to carry, whatever the peer's has.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) path: String,
+    pub(crate) rights: FileRights,
+    pub(crate) key: String,
+    pub(crate) key_rights: FileRights,
+    /// Who signed the peer's, and where on the peer its key lies.
+    pub(crate) authority: IssuedCertificate,
+    pub(crate) authority_key: String,
+}
+
+/// `others` are hosts whose own files the peer may hold too; they are nothing to the new node. `required` has, by their paths on
+/// the new node, the certificates that must carry certain names or addresses.
+///
+/// # Errors
+/// A certificate is made out to the peer, and the authority that signed it has no key there.
+pub(crate) fn files_to_copy(
+    files: &BTreeMap<String, HostFile>,
+    adoption: &HostSubstitution,
+    others: &[String],
+    required: &BTreeMap<String, BTreeSet<String>>,
+) -> Result<Vec<NodeFile>, String> {
+    let authorities = find_authorities(files);
+    let (mut shares, mut keys) = (Vec::new(), Vec::new());
+    let foreign = |path: &str| {
+        let is = |other: &String| called_after(path, other);
+        // The peer may also hold the files of the new node's predecessor.
+        let is_superseded = |own: &String| own != path && adoption.path(own) == path;
+        others.iter().any(is) || files.keys().any(is_superseded)
+    };
+    for (path, content) in files
+        .iter()
+        .filter(|(path, _)| !foreign(path) && !is_verbatim(path))
+    {
+        let bytes = content.bytes.expose();
+        let Some(issued) = IssuedCertificate::read(bytes).filter(|issued| !issued.ca) else {
+            continue;
+        };
+        let names_peer = CertificateInfo::read(bytes).is_some_and(|info| {
+            let names = info.sans.iter().chain([&info.subject]);
+            names.into_iter().any(|name| adoption.name(name) != **name)
+        });
+        let hosts = Vec::from_iter(
+            required
+                .get(&adoption.path(path))
+                .into_iter()
+                .flatten()
+                .cloned(),
+        );
+        let has_hosts = CertificateInfo::read(bytes)
+            .is_some_and(|info| hosts.iter().all(|host| info.covers_host(host)));
+        if !names_peer && has_hosts && adoption.path(path) == *path {
+            continue;
+        }
+        let key = match find_key(path, files).filter(|key| key != path) {
+            Some(key) => key,
+            None if hosts.is_empty() => continue,
+            None => {
+                return Err(format!(
+                    "{path} on {} has no key file of its own",
+                    adoption.from.name
+                ));
+            }
+        };
+        let authority = authorities
+            .iter()
+            .find(|authority| issued.signed_by(&authority.issued))
+            .ok_or_else(|| {
+                format!(
+                    "{path} is issued for {}, but the private key of its CA '{}' is not on that host",
+                    adoption.from.name, issued.issuer
+                )
+            })?;
+        shares.push(NodeFile::Sibling(Box::new(SiblingCertificate {
+            path: adoption.path(path),
+            rights: content.rights(),
+            key: adoption.path(&key),
+            key_rights: files[&key].rights(),
+            authority: authority.issued.clone(),
+            authority_key: authority.key.clone(),
+            chain: IssuedCertificate::read_all(bytes).split_off(1),
+            hosts,
+            of: issued,
+        })));
+        keys.extend([path.clone(), key]);
+    }
+    let rest = files
+        .iter()
+        .filter(|(path, _)| is_verbatim(path) || !foreign(path) && !keys.contains(path));
+    for (path, content) in rest {
+        let bytes = content.bytes.expose();
+        if is_verbatim(path) {
+            shares.push(NodeFile::File {
+                path: path.clone(),
+                content: Secret::new(bytes.clone()),
+                rights: content.rights(),
+            });
+            continue;
+        }
+        let text = std::str::from_utf8(bytes).ok();
+        let settings = text.filter(|text| !text.contains("-----BEGIN"));
+        let content_now = match settings {
+            Some(text) => adoption.settings(text).into_bytes(),
+            None => bytes.clone(),
+        };
+        shares.push(NodeFile::File {
+            path: adoption.path(path),
+            content: Secret::new(content_now),
+            rights: content.rights(),
+        });
+    }
+    Ok(shares)
+}
+
+/// They name registries, which stay where they are, also if that is on the template node.
+pub(crate) fn is_verbatim(path: &str) -> bool {
+    path.contains("/certs.d/") || path.starts_with("/etc/containers/registries")
+}
+
+/// `member-node2.pem` is node2's.
+fn called_after(path: &str, host: &str) -> bool {
+    crate::facts::node::rewrite_settings::certificate(path, host, "") != path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::{TestCertificate, host_files};
+    use crate::facts::node::rewrite_settings::NodeNames;
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
+    fn file(text: &str) -> HostFile {
+        HostFile {
+            mode: 0o600,
+            owner: "root".to_owned(),
+            group: "root".to_owned(),
+            bytes: Secret::new(text.as_bytes().to_vec()),
+        }
+    }
+
+    #[test]
+    fn a_sibling_gets_the_chain_of_the_peer_and_its_own_hosts() {
+        let root = TestCertificate::authority("root", None);
+        let middle = TestCertificate::authority("middle", Some(&root));
+        let leaf = TestCertificate::leaf("alpha.example.test", &middle);
+        let (chain, bundle) = (
+            leaf.pem.clone() + &middle.pem,
+            root.pem.clone() + &middle.pem,
+        );
+        let adoption = HostSubstitution {
+            from: NodeNames::default(),
+            to: NodeNames::default(),
+        };
+        let required = BTreeMap::from([(
+            "/s/peer.crt".to_owned(),
+            ["gamma.example.test".to_owned()].into(),
+        )]);
+        for (peer, trusted, length) in [(&chain, &root.pem, 1), (&leaf.pem, &bundle, 0)] {
+            let files = host_files(&[
+                ("/s/ca.pem", trusted),
+                ("/s/ca-key.pem", &middle.key),
+                ("/s/peer.crt", peer),
+                ("/s/private.key", &leaf.key),
+            ]);
+            let shares = files_to_copy(&files, &adoption, &[], &required).expect("shares");
+            let [NodeFile::Sibling(sibling), _, _] = &shares[..] else {
+                panic!("{shares:?}");
+            };
+            assert_eq!(sibling.authority.subject, "CN=middle");
+            assert_eq!(
+                [&sibling.authority_key, &sibling.key],
+                ["/s/ca-key.pem", "/s/private.key"]
+            );
+            assert_eq!((sibling.chain.len(), sibling.hosts.len()), (length, 1));
+        }
+    }
+
+    #[test]
+    fn certificates_of_the_peer_get_siblings_and_those_of_others_stay_behind() {
+        let ca_key = KeyPair::generate().expect("a key");
+        let mut ca = CertificateParams::default();
+        ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let ca_pem = ca.self_signed(&ca_key).expect("signed").pem();
+        let issuer = Issuer::new(ca, ca_key);
+        let leaf = |name: &str| {
+            let key = KeyPair::generate().expect("a key");
+            let names = CertificateParams::new(vec![name.to_owned()]).expect("names");
+            names.signed_by(&key, &issuer).expect("signed").pem()
+        };
+        let mut files = BTreeMap::from([
+            ("/s/ca.pem".to_owned(), file(&ca_pem)),
+            ("/s/ca-key.pem".to_owned(), file("-----BEGIN KEY")),
+            ("/s/member-node1.pem".to_owned(), file(&leaf("node1"))),
+            ("/s/member-node1-key.pem".to_owned(), file("-----BEGIN KEY")),
+            ("/s/member-node2.pem".to_owned(), file(&leaf("node2"))),
+            ("/s/client.crt".to_owned(), file(&leaf("localhost"))),
+            ("/s/client.key".to_owned(), file("-----BEGIN KEY")),
+            ("/e/kubelet.env".to_owned(), file("--node-ip=10.0.0.1\n")),
+        ]);
+        let who = |name: &str, address: &str| NodeNames {
+            second_address: String::new(),
+            name: name.to_owned(),
+            address: address.to_owned(),
+        };
+        let adoption = HostSubstitution {
+            from: who("node1", "10.0.0.1"),
+            to: who("node6", "10.0.0.6"),
+        };
+        let others = ["node2".to_owned()];
+        let told = |shares: Vec<NodeFile>| -> Vec<String> {
+            let each = shares.into_iter().map(|share| match share {
+                NodeFile::Sibling(s) => format!("{} with {} by {}", s.path, s.key, s.authority_key),
+                NodeFile::File { path, content, .. } => {
+                    let text = String::from_utf8_lossy(content.expose()).into_owned();
+                    format!(
+                        "{path}{}",
+                        if path.starts_with("/e") {
+                            text
+                        } else {
+                            String::new()
+                        }
+                    )
+                }
+            });
+            each.collect()
+        };
+        assert_eq!(
+            told(files_to_copy(&files, &adoption, &others, &BTreeMap::new()).expect("shares")),
+            [
+                "/s/member-node6.pem with /s/member-node6-key.pem by /s/ca-key.pem",
+                "/e/kubelet.env--node-ip=10.0.0.6\n",
+                "/s/ca-key.pem",
+                "/s/ca.pem",
+                "/s/client.crt",
+                "/s/client.key",
+            ]
+        );
+        files.remove("/s/ca-key.pem");
+        let why = files_to_copy(&files, &adoption, &others, &BTreeMap::new())
+            .expect_err("nobody can sign");
+        assert!(why.contains("member-node1.pem"), "{why}");
+    }
+}

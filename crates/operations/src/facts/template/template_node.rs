@@ -1,0 +1,367 @@
+//! What a healthy node is made of: its services, their programs, and the files that their settings name. A new node becomes
+//! the same, so nothing has to be known of how the cluster was once installed.
+
+use super::container_runtime::{
+    ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
+};
+use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
+use crate::engine::StepFailure;
+use crate::engine::host_files;
+use crate::facts::api_route::endpoint_change::EndpointChange;
+use crate::facts::machine::{check_node_layout, list_named_files};
+use crate::facts::node::rewrite_settings::NodeNames;
+use constcat::concat;
+use kopsrun_backup::PATHS;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{Node, kubelet_version};
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG,
+    KUBEADM_KUBELET_CONFIG, KUBESPRAY_ETCD_DIR, MANIFESTS, UNIT_DIRECTORY,
+};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_safe_types::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Services of every node, and those of the control plane, in the order in which they start.
+const NODE: &[&str] = &["kubelet", "kube-proxy"];
+pub(crate) const PLANE: &[&str] = &[
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+];
+/// Settings that no other one names. kubeadm needs its own for an upgrade, also where the kubelet doesn't read them.
+const MORE: [&str; 5] = [
+    MANIFESTS,
+    KUBEADM_FLAGS,
+    KUBEADM_KUBELET_CONFIG,
+    "/etc/crictl.yaml",
+    KUBEADM_INSTANCE_CONFIG,
+];
+/// kubespray's `auto_renew_certificates`: a timer, its service and a script.
+const RENEWAL: &str = "k8s-certs-renew";
+/// Settings name files and directories below these; all else belongs to the machine.
+const OWN: &[&str] = &[
+    concat!(KUBE_DIR, "/"),
+    concat!(KUBESPRAY_ETCD_DIR, "/"),
+    "/etc/nginx",
+    "/etc/haproxy",
+    "/var/lib/kubelet/config",
+    "/var/lib/kubelet/kubeadm-flags",
+];
+
+/// A healthy node, read once.
+pub(crate) struct TemplateNode {
+    pub(crate) who: NodeNames,
+    pub(crate) remote: RemoteHost,
+    pub(crate) services: Vec<String>,
+    /// Those that run before the kubelet does: of its runtime, in the order in which they start, and timers.
+    pub(crate) units: Vec<String>,
+    pub(crate) system: NodeSystem,
+    /// Of its kubelet.
+    pub(crate) version: String,
+    /// It was read as a control-plane node.
+    pub(crate) is_plane: bool,
+    pub(crate) files: BTreeMap<String, HostFile>,
+    /// How its kubelet reaches the cluster.
+    pub(crate) kubeconfig: String,
+    /// What runs its containers, as far as that is known.
+    pub(crate) runtime: Option<ContainerRuntime>,
+    /// kubeadm has set it up.
+    pub(crate) kubeadm: bool,
+    /// Its member of etcd is a static pod.
+    pub(crate) etcd_pod: bool,
+    /// Its kubelet lives with swap.
+    pub(crate) swaps: bool,
+    pub(crate) kubeconfig_path: String,
+}
+
+impl TemplateNode {
+    /// The new kubelet can't ask the API server that it replaces. Where that address goes `for_good`, no other kubeconfig may either.
+    pub(crate) fn follow(&mut self, change: &EndpointChange, for_good: bool) {
+        self.kubeconfig = change.apply(&self.kubeconfig);
+        for (_, file) in self
+            .files
+            .iter_mut()
+            .filter(|(path, _)| for_good && path.ends_with(".conf"))
+        {
+            if let Ok(text) = str::from_utf8(file.bytes.expose()) {
+                file.bytes = Secret::new(change.apply(text).into_bytes());
+            }
+        }
+    }
+
+    pub(crate) async fn read(
+        remote: RemoteHost,
+        node: &Node,
+        plane: bool,
+        check: ProgramCheck,
+    ) -> Result<Self, StepFailure> {
+        let services: Vec<&str> = match plane {
+            true => PLANE.iter().chain(NODE).copied().collect(),
+            false => NODE.to_vec(),
+        };
+        let machine = MachineModel::read_with_runtime(&remote)
+            .await
+            .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+        check_node_layout(&remote.name, &machine, plane)?;
+        let is_service = |one: &&ComponentState| {
+            let unit = one
+                .supervisor
+                .unit()
+                .and_then(|unit| unit.strip_suffix(".service"));
+            unit == Some(one.kind.program())
+                && services.contains(&one.kind.program())
+                && one.process.is_some()
+        };
+        let running: Vec<&ComponentState> = machine.components.iter().filter(is_service).collect();
+        let is_running = |name: &str| running.iter().any(|one| one.kind.program() == name);
+        if !is_running("kubelet") {
+            return Err(StepFailure::new(format!(
+                "the kubelet is not running on {}",
+                remote.name
+            )));
+        }
+        let runtime = ContainerRuntime::of_node(node);
+        let of_runtime = runtime
+            .map_or(&[][..], ContainerRuntime::components)
+            .iter()
+            .filter_map(|kind| machine.component(*kind));
+        let of_runtime = Vec::from_iter(
+            of_runtime.filter(|one| one.is_active && one.supervisor.unit().is_some()),
+        );
+        let mut query = build_query(running.iter().chain(&of_runtime).copied(), plane, check);
+        if let Some(runtime) = runtime {
+            add_runtime(&remote, runtime, &of_runtime, &mut query).await?;
+        }
+        let system = NodeSystem::read(&remote, &query).await?;
+        let kubeconfig_path = machine.kubelet_kubeconfig();
+        let mut paths = system.settings.clone();
+        // The first worker is made as a control plane's kubelet is, and gets neither its pods nor the keys that they name.
+        let first_worker = !plane
+            && machine.components.iter().any(|one| {
+                one.is_pod()
+                    && (one.kind == ComponentKind::Etcd
+                        || ComponentKind::CONTROL_PLANE.contains(&one.kind))
+            });
+        let is_for_it = |path: &String| {
+            !path.contains("/manifests") && (!path.ends_with(".key") || path.contains("/certs.d/"))
+        };
+        if first_worker {
+            paths.retain(is_for_it);
+        }
+        if plane {
+            paths.extend(PATHS.iter().map(|&path| path.to_owned()));
+            paths.extend(machine.components.iter().flat_map(list_named_files));
+            paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG].map(str::to_owned));
+        }
+        let mut files = fetch(&remote, &paths).await?;
+        // What they name in their turn: a manifest its directories, the kubelet's settings an authority.
+        let named: BTreeSet<String> = files
+            .values()
+            .flat_map(|file| cluster_paths(&String::from_utf8_lossy(file.bytes.expose())))
+            .filter(|path| !files.contains_key(path))
+            .collect();
+        files.extend(fetch(&remote, &named).await?);
+        if first_worker {
+            // The kubelet's settings name the whole directory of pods.
+            files.retain(|path, _| is_for_it(path));
+        }
+        // Each node has its own way in.
+        let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
+            StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
+        })?;
+        let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
+        let etcd_pod = files.keys().any(is_etcd);
+        files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
+        let timer = format!("{RENEWAL}.timer");
+        let timer = files
+            .keys()
+            .any(|path| path.ends_with(&timer))
+            .then_some(timer);
+        let units = of_runtime
+            .iter()
+            .filter_map(|one| one.supervisor.unit())
+            .map(str::to_owned);
+        Ok(Self {
+            etcd_pod,
+            kubeadm: running.iter().any(|one| one.file(KUBEADM_FLAGS).is_some()),
+            kubeconfig: String::from_utf8_lossy(kubeconfig.bytes.expose()).into_owned(),
+            // Those that run, in the order in which they start.
+            services: (services.iter().map(|&name| name.to_owned()))
+                .filter(|name| is_running(name))
+                .collect(),
+            units: units.chain(timer).collect(),
+            version: kubelet_version(node).to_owned(),
+            is_plane: plane,
+            system,
+            runtime,
+            swaps: machine.kernel().has_swap,
+            kubeconfig_path,
+            files,
+            who: crate::facts::node::rewrite_settings::read_node_names(node),
+            remote,
+        })
+    }
+}
+
+/// The manifest of a static pod without which a host is no control plane.
+pub(crate) fn is_of_plane(path: &str) -> bool {
+    let name = path.rsplit_once("/manifests/").map(|(_, name)| name);
+    let name = name.and_then(|name| name.split('.').next());
+    name.is_some_and(|name| name == "etcd" || PLANE.contains(&name))
+}
+
+async fn fetch(
+    remote: &RemoteHost,
+    paths: &BTreeSet<String>,
+) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+    host_files::files(remote, &paths).await
+}
+
+/// Paths in a text that belong to the cluster.
+fn cluster_paths(text: &str) -> BTreeSet<String> {
+    let ends = |c: char| !(c.is_ascii_alphanumeric() || "/._-@".contains(c));
+    text.split(ends)
+        .filter(|word| OWN.iter().any(|own| word.starts_with(own)))
+        .map(|word| word.trim_end_matches(['/', '.']).to_owned())
+        .filter(|word| word != KUBE_DIR)
+        .collect()
+}
+
+/// Ansible's copy of a file that it has changed. A kubelet would read one among its manifests.
+fn is_leftover(path: &str) -> bool {
+    path.ends_with('~') && !path.starts_with(MANIFESTS)
+}
+
+fn build_query<'a>(
+    services: impl Iterator<Item = &'a ComponentState>,
+    is_plane: bool,
+    check: ProgramCheck,
+) -> SystemQuery {
+    let mut query = SystemQuery {
+        files: MORE.map(str::to_owned).into(),
+        programs: ["/opt/cni/bin".to_owned()].into(),
+        commands: ["kubeadm", "kubectl", "crictl"].map(str::to_owned).into(),
+        check,
+        ..SystemQuery::default()
+    };
+    if is_plane {
+        query
+            .files
+            .extend(["service", "timer"].map(|kind| format!("{UNIT_DIRECTORY}/{RENEWAL}.{kind}")));
+        query.commands.insert(format!("{RENEWAL}.sh"));
+    }
+    for service in services {
+        query.programs.extend(service.program_on_host());
+        for (path, text) in &service.files {
+            query.files.insert(path.clone());
+            let units = list_words(text).filter(|word| {
+                [".socket", ".slice"].iter().any(|end| word.ends_with(end)) && !word.contains('/')
+            });
+            query
+                .files
+                .extend(units.map(|unit| format!("{UNIT_DIRECTORY}/{unit}")));
+            // Every system has its own mkdir and modprobe.
+            let hooks = text
+                .lines()
+                .filter(|line| line.starts_with("Exec"))
+                .filter_map(|line| list_paths(line).next());
+            query.named.extend(
+                hooks
+                    .filter(|path| {
+                        !["/bin/", "/sbin/"]
+                            .iter()
+                            .any(|own| path.trim_start_matches("/usr").starts_with(own))
+                    })
+                    .map(str::to_owned),
+            );
+        }
+        // Other values of flags may be secret.
+        for (flag, value) in service
+            .current_config()
+            .flags
+            .iter()
+            .filter(|(_, value)| value.starts_with('/'))
+        {
+            let list = if flag.ends_with("bin-dir") {
+                &mut query.programs
+            } else {
+                &mut query.named
+            };
+            list.extend(list_paths(value).map(str::to_owned));
+        }
+    }
+    query.files.retain(|path| !belongs_to_machine(path));
+    query
+}
+
+/// Its settings, and all that they name.
+async fn add_runtime(
+    remote: &RemoteHost,
+    runtime: ContainerRuntime,
+    services: &[&ComponentState],
+    query: &mut SystemQuery,
+) -> Result<(), StepFailure> {
+    let mut paths = BTreeSet::from_iter(runtime.settings().iter().map(|&path| path.to_owned()));
+    for service in services {
+        let config = service.current_config();
+        paths.extend(
+            ["config", "config-file", "config-dir"]
+                .iter()
+                .filter_map(|flag| config.flag(flag))
+                .flat_map(list_paths)
+                .map(str::to_owned),
+        );
+    }
+    query
+        .commands
+        .extend(runtime.commands().iter().map(|&name| name.to_owned()));
+    query.files.extend(paths.clone());
+    // The second round is for containerd's `imports`, and for settings that are links.
+    for _ in 0..2 {
+        let (files, links) =
+            host_files::files_and_links(remote, &Vec::from_iter(paths.iter().map(String::as_str)))
+                .await?;
+        query.files.extend(links.keys().cloned());
+        paths = links.into_values().collect();
+        for text in files
+            .values()
+            .filter_map(|file| str::from_utf8(file.bytes.expose()).ok())
+            .filter(|text| !text.contains("-----BEGIN"))
+        {
+            query.named.extend(list_paths(text).map(str::to_owned));
+            query.commands.extend(list_shims(text));
+            paths.extend(
+                text.lines()
+                    .filter(|line| line.starts_with("imports"))
+                    .flat_map(list_paths)
+                    .map(str::to_owned),
+            );
+        }
+        if paths.is_empty() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_name_other_settings() {
+        let manifest = "    - --client-ca-file=/etc/kubernetes/ssl/ca.crt\n  - hostPath:\n      path: /etc/nginx\n    image: a/etc/x\n  path: /etc/ssl/certs\n";
+        let found: Vec<String> = cluster_paths(manifest).into_iter().collect();
+        assert_eq!(found, ["/etc/kubernetes/ssl/ca.crt", "/etc/nginx"]);
+    }
+
+    #[test]
+    fn pods_of_a_control_plane_are_told_from_those_of_every_node() {
+        let of_plane = |name: &str| is_of_plane(&format!("/etc/kubernetes/manifests/{name}"));
+        assert!(of_plane("kube-apiserver.yaml") && of_plane("etcd.yaml"));
+        assert!(!of_plane("nginx-proxy.yml") && !is_of_plane("/etc/kubernetes/ssl/ca.crt"));
+    }
+}

@@ -1,0 +1,69 @@
+//! One step of the plan of `apply`, and how the plan shows it.
+
+use super::compare::DifferenceKind;
+use crate::steps::membership;
+use crate::wording::count_of;
+use kopsrun_cluster::etcd::quorum::VoterCount;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::PlannedStep;
+
+/// More hosts than this are counted in a title, not named.
+const NAMED: usize = 2;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ApplyAction {
+    pub(super) kind: DifferenceKind,
+    /// Exactly one to remove, or to join the control plane or etcd.
+    pub(super) hosts: Vec<String>,
+    /// It changes etcd or the control plane.
+    pub(super) needs_backup: bool,
+    /// When it is done.
+    pub(super) voters: Option<VoterCount>,
+}
+
+impl ApplyAction {
+    pub(super) fn planned_step(&self, version: Option<EtcdVersion>) -> PlannedStep {
+        let all = self.hosts.join(", ");
+        let few = match self.hosts.len() {
+            ..=NAMED => all.clone(),
+            count => count_of(count, "node"),
+        };
+        let version = version.unwrap_or_default();
+        let (verb, title, sentence) = match self.kind {
+            DifferenceKind::Create | DifferenceKind::Join => (
+                "join",
+                format!("Join {few}"),
+                format!("prepare {all}, join, and wait until healthy, as add-node does"),
+            ),
+            DifferenceKind::Configure | DifferenceKind::Relabel => (
+                "relabel",
+                format!("Set labels and taints of {few}"),
+                format!("give {all} the inventory's node_labels and node_taints"),
+            ),
+            DifferenceKind::Remove => (
+                "remove",
+                format!("Remove {few}"),
+                format!("drain {all}, delete it and reset its machine, as remove-node does"),
+            ),
+            DifferenceKind::Renew => (
+                "renew",
+                format!("Renew certificates on {few}"),
+                format!("renew the certificates that expire soon on {all}, one host at a time"),
+            ),
+            DifferenceKind::Upgrade => (
+                "upgrade",
+                format!("Upgrade {few} to v{version}"),
+                format!("drain and upgrade {all}, control-plane nodes first and one at a time"),
+            ),
+        };
+        PlannedStep {
+            // With all hosts: a plan that was shown is known by its ids and titles.
+            id: format!("{verb}-{}", self.hosts.join("-")),
+            title,
+            sentence,
+            done: false,
+            point_of_no_return: self.kind == DifferenceKind::Remove,
+            tolerance: self.voters.map(membership::tolerance),
+        }
+    }
+}

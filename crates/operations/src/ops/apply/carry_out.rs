@@ -1,0 +1,311 @@
+//! Runs the steps of a confirmed plan, and compares once more. The first failure ends it; steps that are done stay so.
+
+use super::action::ApplyAction;
+use super::child_run::run_child;
+use super::compare::{self, ClusterDrift, DifferenceKind};
+use super::facts::{DriftFacts, SurplusHost};
+use super::{ApplyOptions, collect_facts, leaving_hosts, node_marks};
+use crate::OperationRequest;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::node;
+use crate::facts::spec::ClusterSpec;
+use crate::ops::add_node::AddOptions;
+use crate::ops::upgrade::UpgradeOptions;
+use crate::steps::lock_cluster;
+use crate::steps::remove::{RemoveGoal, RemoveOptions};
+use crate::steps::rolling::RollingOptions;
+use jiff::Timestamp;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_journal::RunEnd;
+use std::sync::{Arc, OnceLock};
+
+#[derive(Clone)]
+pub(super) struct ApplyContext {
+    pub(super) cx: RunContext,
+    /// For the plan. Its API server may leave or restart with a step.
+    pub(super) kube: KubeClient,
+    pub(super) spec: ClusterSpec,
+    pub(super) options: ApplyOptions,
+}
+
+/// How a cluster differs from the inventory, and what is done about it.
+pub(crate) struct Reconciliation {
+    pub(super) context: ApplyContext,
+    pub(super) facts: DriftFacts,
+    pub(super) drift: ClusterDrift,
+    pub(super) notes: Vec<String>,
+    pub(super) actions: Vec<ApplyAction>,
+    /// Why the plan was refused, or how the action that failed has ended.
+    pub(super) failure: OnceLock<OperationReport>,
+}
+
+impl Reconciliation {
+    pub(super) fn build_plan(self: &Arc<Self>) -> OperationPlan {
+        let mut part = PlanPart::from_notes(self.notes.clone());
+        for (index, action) in self.actions.iter().enumerate() {
+            let mut planned = action.planned_step(self.facts.version);
+            let step = StepDefinition::once(&planned.id, run_action).title(&planned.title);
+            part.steps
+                .push(step.bind_context(&Arc::new((Arc::clone(self), index))));
+            // Only titles show whether this is still the plan that was agreed to.
+            if action.kind == DifferenceKind::Relabel {
+                let nodes = action
+                    .hosts
+                    .iter()
+                    .filter_map(|host| self.facts.host(host)?.node.as_ref());
+                let mut marks: Vec<String> = nodes.map(|node| node.marks.to_string()).collect();
+                marks.dedup();
+                planned.title = format!("{}: {}", planned.title, marks.join("; "));
+            }
+            part.planned.push(planned);
+        }
+        OperationPlan::new(super::show_plan::TITLE, part)
+    }
+
+    pub(super) async fn report(&self, ended: StepsEnd) -> OperationReport {
+        if let Some(failure) = self.failure.get() {
+            return failure.clone();
+        }
+        if !ended.is_done() {
+            return ended.into_report(
+                &self.context.cx,
+                OperationReport::done(""),
+                "the steps before it stay done",
+            );
+        }
+        if self.actions.is_empty() {
+            return self.report_without_steps().await;
+        }
+        let verified = self.context.verify_result().await;
+        verified.map_or_else(OperationReport::failed, OperationReport::done)
+    }
+
+    async fn report_without_steps(&self) -> OperationReport {
+        let ApplyContext { cx, options, .. } = &self.context;
+        if !cx.mode.plan_only {
+            node_marks::record_or_warn(cx, options).await;
+        }
+        if !self.drift.hosts_with(DifferenceKind::Configure).is_empty() {
+            super::report_drift(
+                "settings differ from the inventory, and apply can't change them; nothing was changed",
+            )
+        } else if self.drift.differences.is_empty() {
+            OperationReport::done("the cluster matches the inventory; nothing was changed")
+        } else if cx.mode.plan_only {
+            options.report_plan()
+        } else {
+            OperationReport::done("only --prune removes nodes; nothing was changed")
+        }
+    }
+}
+
+/// The action with this index, as a step.
+async fn run_action((all, index): &(Arc<Reconciliation>, usize)) -> Result<String, StepFailure> {
+    let context = &all.context;
+    let ended = context
+        .run_first_action(&all.facts, &all.actions[*index..])
+        .await;
+    let report = ended
+        .or_else(OperationStop::into_report)
+        .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))?;
+    if report.end == RunEnd::Done {
+        return Ok(report.message.unwrap_or_default());
+    }
+    let why = report.to_failure();
+    all.failure
+        .get_or_init(|| context.report_failure(report, *index > 0));
+    Err(why)
+}
+
+pub(super) fn list_leaving<'a>(
+    facts: &'a DriftFacts,
+    actions: &[ApplyAction],
+) -> Vec<&'a SurplusHost> {
+    let removals = actions
+        .iter()
+        .filter(|one| one.kind == DifferenceKind::Remove);
+    let names = removals.flat_map(|action| &action.hosts);
+    names.filter_map(|name| facts.surplus_host(name)).collect()
+}
+
+impl ApplyContext {
+    /// The context for the first of these actions: hosts that leave are in it until they have left.
+    pub(super) fn context_for(
+        &self,
+        facts: &DriftFacts,
+        actions: &[ApplyAction],
+    ) -> Result<RunContext, StepFailure> {
+        let mut site = leaving_hosts::include_hosts(&self.cx.site, &list_leaving(facts, actions))?;
+        site.shown_plan = None;
+        if facts.has_packages {
+            let variable = Arc::clone(&site.variable);
+            site.variable = Arc::new(move |host, name| {
+                variable(host, name)
+                    .or_else(|| (name == "provisioner").then(|| "kubeadm".to_owned()))
+            });
+        }
+        Ok(self.cx.with_site(site))
+    }
+
+    /// None for labels and taints. The backup is checked once for the whole plan, so a preview needs none.
+    pub(super) fn choose_request(
+        &self,
+        facts: &DriftFacts,
+        action: &ApplyAction,
+        is_preview: bool,
+    ) -> Option<OperationRequest> {
+        let rolling = RollingOptions {
+            hosts: action.hosts.clone(),
+            backup_age: self.options.rolling.backup_age.filter(|_| !is_preview),
+            ..self.options.rolling.clone()
+        };
+        Some(match action.kind {
+            DifferenceKind::Configure | DifferenceKind::Create | DifferenceKind::Relabel => {
+                return None;
+            }
+            DifferenceKind::Join => OperationRequest::from(AddOptions {
+                nodes: rolling.hosts,
+                hooks: rolling.hooks,
+                backup_age: rolling.backup_age,
+                ready_timeout: rolling.ready_timeout,
+            }),
+            DifferenceKind::Remove => {
+                let host = facts.surplus_host(action.hosts.first()?)?;
+                let options = RemoveOptions {
+                    node: host.name.clone(),
+                    goal: RemoveGoal::Remove,
+                    drain: rolling.drain,
+                    fenced: self.options.fenced.contains(&host.name),
+                    hooks: rolling.hooks,
+                    backup_age: rolling.backup_age,
+                    despite_others: rolling.despite_others,
+                    ..RemoveOptions::default()
+                };
+                options.into()
+            }
+            DifferenceKind::Renew => collect_facts::renew_options(facts, &self.options).into(),
+            DifferenceKind::Upgrade => OperationRequest::from(UpgradeOptions {
+                to: format!("v{}", facts.version?),
+                via: self.options.via.clone(),
+                discard_edits: self.options.discard_edits,
+                rolling,
+                ..UpgradeOptions::default()
+            }),
+        })
+    }
+
+    /// "Refused" and "rolled back" say that nothing has changed, which is true only of the first step.
+    fn report_failure(&self, mut report: OperationReport, has_changed: bool) -> OperationReport {
+        if report.end == RunEnd::Refused && self.cx.stop.is_cancelled() {
+            (report.end, report.exit_code) = (RunEnd::Interrupted, 99);
+        }
+        if has_changed && matches!(report.end, RunEnd::Refused | RunEnd::Unwound) {
+            (report.end, report.exit_code) = (RunEnd::Failed, 2);
+            let hint = "the steps before it stay done; to continue, run the same command again";
+            report.next.push(hint.to_owned());
+        }
+        report
+    }
+
+    /// The others are those that follow it.
+    async fn run_first_action(
+        &self,
+        facts: &DriftFacts,
+        actions: &[ApplyAction],
+    ) -> Result<OperationReport, OperationStop> {
+        let action = &actions[0];
+        self.cx.check_cancelled()?;
+        // `upgrade` checks it for each node, and finishes one that is half done at any time.
+        if let Some(window) = &self.options.rolling.window
+            && action.kind != DifferenceKind::Upgrade
+            && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
+        {
+            return Err(StepFailure::new("the maintenance window is closed")
+                .hint("run the same command in the next window to continue")
+                .into());
+        }
+        if let Some((url, query)) = &self.options.rolling.gate
+            && action.kind != DifferenceKind::Upgrade
+        {
+            kopsrun_health::prometheus::gate(url, query)
+                .await
+                .map_err(StepFailure::new)?;
+        }
+        if action.kind == DifferenceKind::Remove {
+            // The question may have waited for hours.
+            self.reconnect()
+                .await?
+                .verify_leaving(facts, &actions[..1])
+                .await?;
+        }
+        match self.choose_request(facts, action, false) {
+            Some(request) => {
+                let leaving = list_leaving(facts, &actions[..1]).pop();
+                let intent = leaving.map(|host| {
+                    (
+                        leaving_hosts::INTENT,
+                        serde_json::to_vec(host).unwrap_or_default(),
+                    )
+                });
+                Ok(run_child(&self.context_for(facts, actions)?, &request, intent).await?)
+            }
+            None => self.relabel_nodes(facts, &action.hosts).await,
+        }
+    }
+
+    async fn reconnect(&self) -> Result<Self, StepFailure> {
+        let kube = node::open(&self.cx.site).await?;
+        Ok(Self {
+            kube,
+            ..self.clone()
+        })
+    }
+
+    async fn relabel_nodes(
+        &self,
+        facts: &DriftFacts,
+        hosts: &[String],
+    ) -> Result<OperationReport, OperationStop> {
+        let _locks = self.cx.lock_controller()?;
+        lock_cluster(&self.cx).await?;
+        let relabel = async {
+            let kube = node::open(&self.cx.site).await?;
+            let nodes = kube.nodes().await?;
+            for host in hosts {
+                let name = node::name(node::require_node(&self.cx.site, &nodes, host)?);
+                if let Some(live) = facts.host(host).and_then(|host| host.node.as_ref()) {
+                    live.marks.put_on(&kube, name).await?;
+                }
+            }
+            Ok::<_, StepFailure>(())
+        };
+        let result = relabel.await;
+        // The next action is a run of its own, and needs it.
+        self.cx.unlock_cluster().await;
+        Ok(result.map_or_else(OperationReport::failed, |()| OperationReport::done("")))
+    }
+
+    /// What is true now.
+    async fn verify_result(&self) -> Result<&'static str, StepFailure> {
+        let mut drift = compare::compare(&self.reconnect().await?.read_facts().await?);
+        let has_surplus = !drift.hosts_with(DifferenceKind::Remove).is_empty();
+        if self.options.prune.is_none() {
+            drift
+                .differences
+                .retain(|one| one.kind != DifferenceKind::Remove);
+        }
+        let left = [drift.describe_differences(), drift.problems].concat();
+        if !left.is_empty() {
+            let why = "all steps are done, but the cluster still differs from the inventory";
+            return Err(left.iter().fold(StepFailure::new(why), StepFailure::hint));
+        }
+        node_marks::record_or_warn(&self.cx, &self.options).await;
+        Ok(match (has_surplus, self.options.is_limited) {
+            (_, true) => "the selected hosts match the inventory",
+            (true, false) => "the cluster matches the inventory, except for what --prune removes",
+            (false, false) => "the cluster matches the inventory",
+        })
+    }
+}

@@ -1,0 +1,255 @@
+//! Reads the nodes, the etcd members and the machines of the inventory. Changes nothing.
+
+use super::facts::{
+    ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder,
+};
+use super::node_marks::{self, AppliedMarks, MarkChanges};
+use super::{ApplyOptions, child_run, leaving_hosts};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::run_identity::RunIdentity;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::cluster_identity;
+use crate::facts::etcd::status;
+use crate::facts::node::{self, api};
+use crate::facts::spec::ClusterSpec;
+use crate::ops::renew_certs::{self, RenewOptions};
+use crate::ops::upgrade;
+use crate::steps::labels_taints::is_plane_taint;
+use crate::steps::members;
+use crate::steps::{join, maintenance_cordon};
+use futures::future::join_all;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
+use kopsrun_cluster::{ClusterView, ObservedMember};
+use kopsrun_journal::RunSummary;
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Prints something where kubeadm has set up the kubelet, both are packages, and the runtime is containerd.
+const PACKAGES: &str = "[ -e /var/lib/kubelet/kubeadm-flags.env ] && systemctl is-active -q containerd && { dpkg -s kubeadm kubelet || rpm -q kubeadm kubelet; } >/dev/null 2>&1 && echo yes; exit 0";
+
+/// Has the addresses of the API servers that run.
+const API_SERVERS: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+
+/// What is read once for all hosts.
+pub(super) struct LiveCluster<'a> {
+    pub(super) site: &'a ClusterSite,
+    pub(super) nodes: Vec<Node>,
+    pub(super) view: Option<ClusterView>,
+    /// The hosts of the cluster's groups, and the nodes that they are.
+    pub(super) declared: Vec<String>,
+    pub(super) declared_nodes: BTreeSet<String>,
+    pub(super) runs: Vec<RunSummary>,
+    applied: BTreeMap<String, AppliedMarks>,
+    api_servers: Json,
+}
+
+pub(super) async fn read_cluster(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    (spec, options): (&ClusterSpec, &ApplyOptions),
+    cx: Option<&RunContext>,
+) -> Result<DriftFacts, StepFailure> {
+    let live = LiveCluster::read(site, kube, spec).await?;
+    let selected: Vec<&String> = live
+        .declared
+        .iter()
+        .filter(|host| options.selects(host))
+        .collect();
+    let mut reads = Vec::new();
+    for host in selected {
+        reads.push(live.read_host(host, spec));
+    }
+    let hosts: Result<Vec<_>, _> = join_all(reads).await.into_iter().collect();
+    let hosts = hosts?;
+    let mut facts = DriftFacts {
+        version: spec.version,
+        settings: super::declared_settings::find_differences(site, kube, spec, &hosts).await?,
+        hosts,
+        surplus: leaving_hosts::find_surplus(&live),
+        voters: live.view.as_ref().map(ClusterView::voters),
+        has_packages: live.has_packages(spec).await,
+    };
+    let expiring = renew_certs::find_due_hosts(site, &renew_options(&facts, options), cx).await?;
+    for host in &mut facts.hosts {
+        host.has_expiring_certificates = expiring.contains(&host.name);
+    }
+    Ok(facts)
+}
+
+/// The same for the comparison and for the renewal, which is known by them when it was interrupted.
+pub(super) fn renew_options(facts: &DriftFacts, options: &ApplyOptions) -> RenewOptions {
+    let is_reachable = |host: &&DeclaredHost| host.machine == MachineFinding::Reachable;
+    let reachable = facts.hosts.iter().filter(is_reachable);
+    RenewOptions {
+        hosts: reachable.map(|host| host.name.clone()).collect(),
+        within: Some(options.renew_within),
+        is_best_effort: true,
+        ..RenewOptions::default()
+    }
+}
+
+pub(super) fn member_standing(seen: &ObservedMember) -> MemberStanding {
+    match (seen.member.learner, seen.healthy()) {
+        (true, _) => MemberStanding::Learner,
+        (false, true) => MemberStanding::Healthy,
+        (false, false) => MemberStanding::Dead,
+    }
+}
+
+async fn read_members(site: &ClusterSite) -> Result<ClusterView, StepFailure> {
+    let view = status::etcd(site).await?.view;
+    if view.stale || !view.voters().has_quorum() {
+        return Err(StepFailure::new("etcd has lost its quorum")
+            .hint("recover it with the least data loss: kopsrun recover"));
+    }
+    Ok(view)
+}
+
+impl<'a> LiveCluster<'a> {
+    async fn read(
+        site: &'a ClusterSite,
+        kube: &KubeClient,
+        spec: &ClusterSpec,
+    ) -> Result<Self, StepFailure> {
+        let etcd_hosts = groups::list_group(site).unwrap_or_default();
+        let view = match etcd_hosts.is_empty() {
+            true => None,
+            false => Some(read_members(site).await?),
+        };
+        let mut declared = spec.hosts();
+        for host in etcd_hosts {
+            if !declared.contains(&host) {
+                declared.push(host);
+            }
+        }
+        let nodes = kube.nodes().await?;
+        let declared_nodes: BTreeSet<String> = declared
+            .iter()
+            .filter_map(|host| Some(node::name(node::find(site, &nodes, host)?).to_owned()))
+            .collect();
+        if declared_nodes.is_empty() && !nodes.is_empty() {
+            return Err(
+                StepFailure::new("no host of the inventory is a node of this cluster")
+                    .hint("check --inventory and --kubeconfig")
+                    .hint("if the nodes have other names than their hosts, set `ip` for each host"),
+            );
+        }
+        let identity = RunIdentity::read_from_hosts(site).await;
+        Ok(Self {
+            applied: node_marks::read_applied(kube).await?,
+            api_servers: kube.object(API_SERVERS).await?.unwrap_or_default(),
+            runs: cluster_identity::cluster_runs(site, None, &identity),
+            site,
+            nodes,
+            view,
+            declared,
+            declared_nodes,
+        })
+    }
+
+    /// Not every installer labels its control plane.
+    pub(super) fn is_plane(&self, found: &Node) -> bool {
+        let mut servers = self.api_servers["endpoints"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        node::is_plane(found)
+            || servers.any(|server| node::addresses(found).any(|own| server["addresses"][0] == own))
+    }
+
+    pub(super) fn member_of(&self, host: &str) -> Option<&ObservedMember> {
+        members::of_host(self.site, self.view.as_ref()?, host)
+    }
+
+    async fn read_host(&self, host: &str, spec: &ClusterSpec) -> Result<DeclaredHost, StepFailure> {
+        let site = self.site;
+        let found = node::find(site, &self.nodes, host);
+        // Also of a host that is no node yet: a mistake is found before the first change.
+        let marks = node_marks::read_declared(site, host)?;
+        let machine = self.read_machine(host, found).await;
+        let wants_plane = spec.is_plane(host);
+        let is_worker = spec.workers.iter().any(|worker| worker == host);
+        let mut live = None;
+        if let Some(found) = found {
+            let (name, version) = (node::name(found), kubelet_version(found));
+            let applied = self.applied.get(name).cloned().unwrap_or_default();
+            live = Some(ComparedNode {
+                kubelet: EtcdVersion::parse(version).ok_or_else(|| {
+                    StepFailure::new(format!(
+                        "{name}: '{version}' is not a valid kubelet version"
+                    ))
+                })?,
+                is_ready: is_ready(found),
+                is_plane: self.is_plane(found) || wants_plane && api::answers(site, host).await,
+                refuses_pods: is_worker
+                    && taints(found).iter().any(is_plane_taint)
+                    && !marks.taints.iter().any(is_plane_taint),
+                holder: self.find_holder(found),
+                marks: MarkChanges::find(&marks, &applied, found),
+            });
+        }
+        Ok(DeclaredHost {
+            name: host.to_owned(),
+            wants_plane,
+            wants_member: groups::is_member(site, host),
+            wants_node: is_worker || join::is_meant_as_node(site, &self.nodes, host),
+            machine: machine.unwrap_or_else(|why| MachineFinding::Unreachable(why.message)),
+            node: live,
+            member: self.member_of(host).map(member_standing),
+            has_open_join: child_run::find_open_run(&self.runs, join::COMMAND, host).is_some(),
+            has_expiring_certificates: false,
+        })
+    }
+
+    async fn read_machine(
+        &self,
+        host: &str,
+        found: Option<&Node>,
+    ) -> Result<MachineFinding, StepFailure> {
+        let remote = self.site.host(host).await?;
+        if let Some(found) = found {
+            return Ok(match node::runs_on_machine(found, &remote).await? {
+                true => MachineFinding::Reachable,
+                false => MachineFinding::Replaced,
+            });
+        }
+        // It would be joined under one name, and removed under the other.
+        let id = remote.script(node::MACHINE_ID).await?;
+        let is_same = |other: &&Node| {
+            machine_id(other) == Some(id.trim()) && !self.declared_nodes.contains(node::name(other))
+        };
+        Ok(match self.nodes.iter().find(is_same) {
+            Some(other) => MachineFinding::RunsNode(node::name(other).to_owned()),
+            None => MachineFinding::Reachable,
+        })
+    }
+
+    fn find_holder(&self, node: &Node) -> Option<NodeHolder> {
+        if !maintenance_cordon::is_held(node) {
+            return None;
+        }
+        let id = maintenance_cordon::holder(node).unwrap_or_default();
+        let run = self.runs.iter().find(|run| run.meta.id == id);
+        Some(match run.map(|run| run.meta.command.as_str()) {
+            Some(join::COMMAND) => NodeHolder::Join,
+            Some(upgrade::COMMAND) => NodeHolder::Upgrade,
+            Some(_) => NodeHolder::Other(id),
+            None => NodeHolder::Unknown,
+        })
+    }
+
+    /// By any control-plane node that answers.
+    async fn has_packages(&self, spec: &ClusterSpec) -> bool {
+        for host in &spec.planes {
+            if node::find(self.site, &self.nodes, host).is_some_and(is_ready)
+                && let Ok(remote) = self.site.host(host).await
+                && let Ok(answer) = remote.script(PACKAGES).await
+            {
+                return !answer.trim().is_empty();
+            }
+        }
+        false
+    }
+}

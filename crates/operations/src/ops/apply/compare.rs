@@ -1,0 +1,221 @@
+//! How the cluster differs from the inventory. Pure.
+//!
+//! A failure is no difference: `recover`, `replace-node` and `heal` deal with those.
+
+use super::facts::{
+    ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder, SurplusHost,
+};
+use crate::engine::groups::GROUP;
+use crate::engine::groups::PLANES;
+use indexmap::IndexMap;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use serde::Serialize;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DifferenceKind {
+    /// Only reported: no step changes a setting.
+    Configure,
+    Create,
+    Join,
+    Relabel,
+    Remove,
+    Renew,
+    Upgrade,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct HostDifference {
+    pub host: String,
+    pub kind: DifferenceKind,
+    /// Without the host's name.
+    pub text: String,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct ClusterDrift {
+    pub differences: Vec<HostDifference>,
+    /// Nothing is applied while there is one. Each says what to do.
+    pub problems: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+pub(super) const SETTINGS_STAY: &str = "apply can't change settings of a running cluster: change them in kubeadm's ConfigMaps and on the nodes, or correct the inventory";
+
+pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
+    let mut drift = ClusterDrift::default();
+    for host in &facts.hosts {
+        match find_problem(host, facts.version) {
+            Some(problem) => drift.problems.push(problem),
+            None => drift.compare_host(host, facts.version),
+        }
+    }
+    for host in &facts.surplus {
+        let is_misnamed = |other: &DeclaredHost| matches!(&other.machine, MachineFinding::RunsNode(node) if *node == host.name);
+        if !facts.hosts.iter().any(is_misnamed) {
+            drift.add(&host.name, DifferenceKind::Remove, describe_surplus(host));
+        }
+    }
+    drift.differences.extend(facts.settings.iter().cloned());
+    if !facts.settings.is_empty() {
+        drift.notes.push(SETTINGS_STAY.to_owned());
+    }
+    if facts.version.is_none() {
+        let note = "the inventory has no `kube_version`, so versions are not compared";
+        drift.notes.push(note.to_owned());
+    }
+    drift.differences.sort_by_key(|difference| difference.kind);
+    drift
+}
+
+fn find_problem(host: &DeclaredHost, version: Option<EtcdVersion>) -> Option<String> {
+    let name = &host.name;
+    match &host.machine {
+        MachineFinding::Reachable => {}
+        MachineFinding::Unreachable(why) => {
+            return Some(format!(
+                "{name} is unreachable ({why}); repair it, or leave it out: --limit 'all:!{name}'"
+            ));
+        }
+        MachineFinding::Replaced => {
+            return Some(format!(
+                "the node {name} was registered by another machine; if that one is gone: kopsrun replace-node {name}"
+            ));
+        }
+        MachineFinding::RunsNode(node) => {
+            return Some(format!(
+                "the machine of {name} runs the node {node}; give the host that name, or set its `ip` to the node's address"
+            ));
+        }
+    }
+    if host.member.is_some() && !host.wants_member {
+        return Some(format!(
+            "{name} is an etcd member, but is not in the group '{GROUP}'; add it to that group"
+        ));
+    }
+    let node = host.node.as_ref()?;
+    let group = PLANES[0];
+    if node.is_plane && !host.wants_plane {
+        return Some(format!(
+            "{name} is a control-plane node, but is not in the group '{group}'; to change its role, remove it first"
+        ));
+    }
+    // A node that is joining has no role yet.
+    if host.wants_plane && !node.is_plane && node.holder.is_none() && !host.has_open_join {
+        return Some(format!(
+            "{name} is in the group '{group}', but no API server answers there; if it is a worker node, remove it before it changes its role"
+        ));
+    }
+    match (&node.holder, version) {
+        (_, Some(version)) if node.kubelet > version => Some(format!(
+            "{name} runs v{}, and a downgrade to v{version} is refused; correct `kube_version` in the inventory",
+            node.kubelet
+        )),
+        (Some(NodeHolder::Other(run)), _) => Some(format!(
+            "{name} is cordoned by another operation; to keep the node as it is: kopsrun node uncordon {name}; to finish that operation: kopsrun resume {run}"
+        )),
+        (Some(NodeHolder::Upgrade), None) => Some(format!(
+            "the upgrade of {name} is not finished; set `kube_version` in the inventory"
+        )),
+        _ => None,
+    }
+}
+
+fn describe_surplus(host: &SurplusHost) -> String {
+    let what = match (&host.machine_id, host.is_plane, host.member_id) {
+        (None, false, Some(_)) => "an etcd member",
+        (_, true, Some(_)) => "a control-plane node and etcd member",
+        (_, true, None) => "a control-plane node",
+        (_, false, Some(_)) => "a worker node and etcd member",
+        (_, false, None) => "a worker node",
+    };
+    format!("{what} that the inventory's groups don't have")
+}
+
+/// What the host lacks; none: it is all that its groups say.
+fn describe_join(host: &DeclaredHost, is_outdated: bool) -> Option<&'static str> {
+    let holder = host.node.as_ref().and_then(|node| node.holder.as_ref());
+    let lacks_member = host.wants_member && host.member.is_none();
+    let lacks_node = host.wants_node && host.node.is_none();
+    // An upgrade releases the node too, whoever has cordoned it.
+    let is_half_way = host.has_open_join
+        || host.member == Some(MemberStanding::Learner)
+        || holder == Some(&NodeHolder::Join)
+        || holder == Some(&NodeHolder::Unknown) && !is_outdated;
+    match (lacks_node, lacks_member) {
+        (true, true) => Some("not a node and not an etcd member yet"),
+        (true, false) => Some("not a node yet"),
+        (false, true) => Some("not an etcd member yet"),
+        (false, false) => is_half_way.then_some("an earlier run has left it half-way"),
+    }
+}
+
+impl ClusterDrift {
+    pub(super) fn without_cluster(hosts: Vec<String>) -> Self {
+        let mut drift = Self::default();
+        for host in hosts {
+            drift.add(&host, DifferenceKind::Create, "no complete cluster yet");
+        }
+        drift
+    }
+
+    fn add(&mut self, host: &str, kind: DifferenceKind, text: impl Into<String>) {
+        self.differences.push(HostDifference {
+            host: host.to_owned(),
+            kind,
+            text: text.into(),
+        });
+    }
+
+    fn compare_host(&mut self, host: &DeclaredHost, version: Option<EtcdVersion>) {
+        let name = &host.name;
+        let is_outdated =
+            |node: &ComparedNode| version.is_some_and(|version| node.kubelet < version);
+        let join = describe_join(host, host.node.as_ref().is_some_and(is_outdated));
+        if let Some(text) = join {
+            self.add(name, DifferenceKind::Join, text);
+        }
+        if host.has_expiring_certificates {
+            self.add(name, DifferenceKind::Renew, "certificates expire soon");
+        }
+        if host.member == Some(MemberStanding::Dead) {
+            let note = format!("the etcd member of {name} is unhealthy; see why: kopsrun doctor");
+            self.notes.push(note);
+        }
+        let Some(node) = &host.node else { return };
+        if !node.is_ready && join.is_none() {
+            self.notes
+                .push(format!("{name} is NotReady; see why: kopsrun doctor"));
+        }
+        // No drift: many inventories list tainted control-plane nodes there, and nobody expects pods on them after an `apply`.
+        if node.refuses_pods {
+            self.notes.push(format!(
+                "{name} is in the group 'kube_node', but takes no ordinary pods; to allow them: kopsrun node taint {name} node-role.kubernetes.io/control-plane-"
+            ));
+        }
+        if !node.marks.is_empty() {
+            self.add(name, DifferenceKind::Relabel, node.marks.to_string());
+        }
+        if let Some(version) = version.filter(|_| is_outdated(node)) {
+            let text = format!("v{} instead of v{version}", node.kubelet);
+            self.add(name, DifferenceKind::Upgrade, text);
+        } else if node.holder == Some(NodeHolder::Upgrade) {
+            self.add(name, DifferenceKind::Upgrade, "the upgrade is not finished");
+        }
+    }
+
+    pub(super) fn hosts_with(&self, kind: DifferenceKind) -> Vec<String> {
+        let of_kind = self.differences.iter().filter(|one| one.kind == kind);
+        of_kind.map(|one| one.host.clone()).collect()
+    }
+
+    /// One line for each difference, however many hosts have it.
+    pub fn describe_differences(&self) -> Vec<String> {
+        let mut hosts = IndexMap::<&str, Vec<&str>>::new();
+        for one in &self.differences {
+            hosts.entry(&one.text).or_default().push(&one.host);
+        }
+        let line = |(text, hosts): (&str, Vec<&str>)| format!("{}: {text}", hosts.join(", "));
+        hosts.into_iter().map(line).collect()
+    }
+}

@@ -1,0 +1,260 @@
+//! Nodes and etcd members that the inventory no longer has, and the way to their machines.
+//!
+//! A node reports its own name and address. So they are checked before the controller connects, and the machine is checked before it
+//! is touched.
+
+use super::child_run;
+use super::collect_facts::{LiveCluster, member_standing};
+use super::facts::{MemberStanding, SurplusHost};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::tagged_playbook::vars;
+use crate::facts::etcd::stored_data;
+use crate::facts::node;
+use crate::steps::{maintenance_cordon, remove};
+use kopsrun_cluster::etcd::etcd_settings::host_of;
+use kopsrun_cluster::kube::{KubeClient, Node, is_unreachable, machine_id};
+use kopsrun_cluster::{ObservedMember, RemoteHost};
+use kopsrun_safe_types::foreign::JoinName;
+use serde_json::json;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The file of a run that says whom it removes.
+pub(super) const INTENT: &str = "leaving.json";
+
+fn peer_address(seen: &ObservedMember) -> Option<&str> {
+    seen.member.peer_urls.first().map(|url| host_of(url))
+}
+
+/// The control-plane hosts run etcd.
+fn is_stacked(site: &ClusterSite) -> bool {
+    groups::planes(site)
+        .iter()
+        .all(|plane| groups::is_member(site, plane))
+}
+
+pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
+    let site = live.site;
+    let member_id = |host: &str| live.member_of(host).map(|seen| seen.member.id);
+    let declared: Vec<u64> = live
+        .declared
+        .iter()
+        .filter_map(|host| member_id(host))
+        .collect();
+    let mut members: Vec<&ObservedMember> =
+        live.view.iter().flat_map(|view| &view.members).collect();
+    members.retain(|seen| !declared.contains(&seen.member.id));
+    let mut surplus = Vec::new();
+    let is_surplus = |found: &&Node| !live.declared_nodes.contains(node::name(found));
+    for found in live.nodes.iter().filter(is_surplus) {
+        let own = node::name(found);
+        let name = node::host(site, &live.nodes, own).unwrap_or_else(|| own.to_owned());
+        let member = members.iter().position(|seen| {
+            seen.member.name == own
+                || node::addresses(found).any(|one| Some(one) == peer_address(seen))
+        });
+        let member = member.map(|index| members.remove(index));
+        let address = member
+            .and_then(peer_address)
+            .filter(|text| text.parse::<IpAddr>().is_ok());
+        surplus.push(SurplusHost {
+            name,
+            address: address
+                .or(node::internal_addresses(found).next())
+                .map(str::to_owned),
+            machine_id: machine_id(found).map(str::to_owned),
+            member_id: member.map(|seen| seen.member.id),
+            is_plane: live.is_plane(found) || member.is_some() && is_stacked(site),
+            is_down: member.map_or(is_unreachable(found), |seen| {
+                member_standing(seen) != MemberStanding::Healthy
+            }),
+            is_half_removed: maintenance_cordon::is_held(found),
+            member: member.map(member_standing),
+        });
+    }
+    let listed = site.inventory.hosts();
+    for seen in members {
+        let host = listed
+            .iter()
+            .find(|host| member_id(host) == Some(seen.member.id));
+        surplus.push(SurplusHost {
+            name: host.map_or_else(|| seen.member.label().to_owned(), ToString::to_string),
+            address: peer_address(seen).map(str::to_owned),
+            member_id: Some(seen.member.id),
+            is_down: member_standing(seen) != MemberStanding::Healthy,
+            member: Some(member_standing(seen)),
+            ..SurplusHost::default()
+        });
+    }
+    add_open_removals(live, &mut surplus);
+    surplus
+}
+
+/// What interrupted runs knew: a deleted node has its machine still to be reset, and a removed member its API servers to be updated.
+fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) {
+    for run in live.runs.iter().filter(|run| run.is_unfinished()) {
+        let file = live.site.runs.entry(&run.meta.id).join(INTENT);
+        let text = std::fs::read(file).unwrap_or_default();
+        let Ok(before) = serde_json::from_slice::<SurplusHost>(&text) else {
+            continue;
+        };
+        let latest = child_run::find_open_run(&live.runs, remove::REMOVE, &before.name);
+        if latest.is_none_or(|latest| latest.meta.id != run.meta.id)
+            || live.declared.contains(&before.name)
+        {
+            continue;
+        }
+        match surplus.iter_mut().find(|host| host.name == before.name) {
+            Some(host) => {
+                host.member_id = host.member_id.or(before.member_id);
+                host.is_plane |= before.is_plane;
+            }
+            None => surplus.push(SurplusHost {
+                is_half_removed: true,
+                ..before
+            }),
+        }
+    }
+}
+
+/// The site with these hosts in the groups that they had. The operations then know what they are, and reach them.
+pub(super) fn include_hosts(
+    site: &ClusterSite,
+    hosts: &[&SurplusHost],
+) -> Result<ClusterSite, StepFailure> {
+    let mut inventory = (*site.inventory).clone();
+    for host in hosts {
+        let name = &host.name;
+        let refusal = |why: &str| advise_listing(name, &format!("{name} can't be removed: {why}"));
+        if !site.inventory.has_host(name) {
+            let is_group = inventory.groups().iter().any(|group| **group == **name);
+            let address = check_way(host, is_group).map_err(refusal)?.to_string();
+            // Group variables may name files beside the inventory.
+            let planes = groups::planes(site);
+            let dir = planes
+                .first()
+                .and_then(|plane| (site.variable)(plane, "inventory_dir"));
+            let way = vars([
+                ("ansible_host", json!(address)),
+                ("ip", json!(address)),
+                ("inventory_dir", json!(dir)),
+            ]);
+            let added = inventory.add_host(name, way);
+            added.map_err(|fault| refusal(&fault.message))?;
+        }
+        let groups = [
+            // Its member may be removed already, by a run of which this controller knows nothing.
+            (
+                groups::GROUP,
+                host.member_id.is_some() || host.is_plane && is_stacked(site),
+            ),
+            (groups::PLANES[0], host.is_plane),
+            (
+                groups::WORKERS[0],
+                !host.is_plane && host.machine_id.is_some(),
+            ),
+        ];
+        for (group, _) in groups.into_iter().filter(|(_, belongs)| *belongs) {
+            let added = inventory.add_to_group(group, name);
+            added.map_err(|fault| refusal(&fault.message))?;
+        }
+    }
+    Ok(site.with_inventory(Arc::new(inventory)))
+}
+
+/// The name becomes the `--limit` of a play: that of a group, or a pattern, would reset other machines.
+pub(super) fn check_way(host: &SurplusHost, is_group: bool) -> Result<IpAddr, &'static str> {
+    let name = &host.name;
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
+    if !is_plain || is_group || ["all", "localhost", "127.0.0.1"].contains(&name.as_str()) {
+        return Err("its name can't be that of a host");
+    }
+    let address = host.address.as_ref().and_then(|text| text.parse().ok());
+    address
+        .map(|ip: IpAddr| ip.to_canonical())
+        .filter(|ip| !ip.is_loopback() && !ip.is_unspecified())
+        .ok_or("the cluster has no IP address for it")
+}
+
+fn advise_listing(name: &str, why: &str) -> StepFailure {
+    StepFailure::new(why)
+        .hint(format!(
+            "keep {name} in the inventory, but in none of the cluster's groups, until it is removed"
+        ))
+        .hint(format!(
+            "if its machine is powered off: kopsrun remove-node {name} --fenced"
+        ))
+}
+
+/// Refuses unless the machine at the host's address is the one that the cluster knows. `site` includes the host.
+pub(super) async fn verify_machine(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    host: &SurplusHost,
+    is_fenced: bool,
+) -> Result<(), StepFailure> {
+    let name = &host.name;
+    let address = node::address(site, name);
+    let at = address.as_deref().unwrap_or("its address");
+    let remote = match site.host(name).await {
+        Ok(remote) => remote,
+        // `remove-node` checks that its kubelet has stopped reporting.
+        Err(_) if is_fenced => return Ok(()),
+        Err(why) => {
+            let mut why = StepFailure::from(why);
+            why.message = format!(
+                "{name} can't be removed without SSH to {at}: {}",
+                why.message
+            );
+            let why = why.hint(format!("if it needs other connection settings, keep {name} in the inventory, but in none of the cluster's groups"));
+            return Err(match host.is_down {
+                true => why.hint(format!(
+                    "to confirm that its machine is powered off: --fenced {name}"
+                )),
+                false => why,
+            });
+        }
+    };
+    let listed = site.inventory.hosts();
+    let has_address = |other: &str| other != name && node::address(site, other) == address;
+    let is_taken = address.is_some() && listed.iter().any(|other| has_address(other));
+    // Cloned machines share their ID, and the inventory may name hosts without an address.
+    let nodes = kube.nodes().await?;
+    let own = node::find(site, &nodes, name).map(node::name);
+    let mut others = nodes.iter().filter(|other| Some(node::name(other)) != own);
+    let is_claimed =
+        others.any(|other| node::addresses(other).any(|one| Some(one) == address.as_deref()));
+    if is_taken || is_claimed || !is_same_machine(&remote, kube, host).await? {
+        let why = format!("the machine at {at} is not that of {name}; nothing was changed on it");
+        return Err(advise_listing(name, &why));
+    }
+    Ok(())
+}
+
+async fn is_same_machine(
+    remote: &RemoteHost,
+    kube: &KubeClient,
+    host: &SurplusHost,
+) -> Result<bool, StepFailure> {
+    let data = stored_data::member_with_data(remote).await?;
+    let stored = data.map(|(_, identity)| identity.member);
+    if stored.is_some() && (host.member_id.is_some() || !host.is_plane) {
+        return Ok(stored == host.member_id);
+    }
+    if remove::is_of_another(
+        &crate::facts::kubelet::read_authority(remote).await?,
+        kube.authorities(),
+    ) {
+        return Ok(false);
+    }
+    Ok(match &host.machine_id {
+        Some(id) => remote.script(node::MACHINE_ID).await?.trim() == id,
+        // An etcd host without data: only an interrupted removal has seen that it is the member's.
+        None => host.is_half_removed && stored.is_none(),
+    })
+}

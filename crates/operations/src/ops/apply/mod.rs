@@ -1,0 +1,208 @@
+//! `kopsrun apply`: the inventory is the desired state.
+//!
+//! `collect_facts` reads the cluster, `compare` finds the differences and `plan` puts them in the safe order; both are pure. Each step of
+//! the plan is an existing operation in a run of its own (`child_run`), which takes the locks and checks its preconditions again.
+
+mod action;
+mod carry_out;
+mod child_run;
+mod collect_facts;
+mod compare;
+mod declared_settings;
+mod facts;
+mod leaving_hosts;
+mod node_marks;
+mod plan;
+mod show_plan;
+#[cfg(test)]
+mod tests;
+
+pub use compare::{ClusterDrift, DifferenceKind, HostDifference};
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd, locks};
+use crate::facts::node;
+use crate::facts::spec::ClusterSpec;
+use crate::steps::create::{self, ClusterPresence};
+use crate::steps::rolling::RollingOptions;
+use crate::wording::count_of;
+use carry_out::{ApplyContext, Reconciliation};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::{FileLock, LockHolder};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "apply";
+/// The exit code of a plan that has found differences.
+pub const DRIFT_CODE: u8 = 2;
+/// Certificates that expire within so many days are renewed.
+pub const RENEW_WITHIN: i64 = 30;
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplyOptions {
+    /// How many hosts may be removed; none: no host is.
+    pub prune: Option<usize>,
+    /// Hosts to remove that are powered off.
+    pub fenced: Vec<String>,
+    pub no_create: bool,
+    /// Only the hosts of `rolling` are meant. Otherwise all that the inventory has now, also when the run is resumed.
+    pub is_limited: bool,
+    /// Days.
+    pub renew_within: i64,
+    /// A release of each minor version on the way to `kube_version`.
+    pub via: Vec<String>,
+    /// As for an upgrade.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard_edits: bool,
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+impl ApplyOptions {
+    fn selects(&self, host: &str) -> bool {
+        !self.is_limited || self.rolling.hosts.iter().any(|one| one == host)
+    }
+}
+
+/// How the cluster differs from the inventory. Changes nothing, and leaves no record.
+pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure> {
+    let spec = ClusterSpec::read(site)?;
+    if let ClusterPresence::Exists { .. } = create::find_cluster(site).await? {
+        let options = ApplyOptions {
+            renew_within: RENEW_WITHIN,
+            ..ApplyOptions::default()
+        };
+        let kube = node::open(site).await?;
+        let facts = collect_facts::read_cluster(site, &kube, (&spec, &options), None).await?;
+        return Ok(compare::compare(&facts));
+    }
+    Ok(ClusterDrift::without_cluster(spec.hosts()))
+}
+
+pub(crate) enum ApplyFindings {
+    Create(ClusterCreation),
+    Reconcile(Arc<Reconciliation>),
+}
+
+pub(crate) struct ClusterCreation {
+    /// Without child runs, this run holds them.
+    _locks: Vec<FileLock>,
+    part: PlanPart,
+    /// "3 nodes"
+    nodes: String,
+    version: EtcdVersion,
+}
+
+impl Operation for ApplyOptions {
+    type Facts = ApplyFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    /// Keeps a second `apply` from starting between two steps. The locks of the cluster are left to the operations.
+    fn lock_controller(&self, cx: &RunContext) -> Result<Vec<FileLock>, OperationStop> {
+        if cx.mode.plan_only {
+            return Ok(Vec::new());
+        }
+        let name = format!("{COMMAND}-{}", cx.site.cluster);
+        let lock = FileLock::take(&cx.site.locks, &name, &LockHolder::from_run(cx.run.meta()));
+        Ok(vec![lock.map_err(locks::describe_lock_error)?])
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let spec = ClusterSpec::read(&cx.site)?;
+        let ClusterPresence::Exists { .. } = create::find_cluster(&cx.site).await? else {
+            return self
+                .observe_machines(cx, &spec)
+                .await
+                .map(ApplyFindings::Create);
+        };
+        let context = ApplyContext {
+            kube: node::open(&cx.site).await?,
+            cx: cx.clone(),
+            spec,
+            options: self.clone(),
+        };
+        Ok(ApplyFindings::Reconcile(Arc::new(
+            context.compare_cluster().await?,
+        )))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        Ok(match facts {
+            ApplyFindings::Create(ClusterCreation {
+                part,
+                nodes,
+                version,
+                ..
+            }) => OperationPlan::new(
+                format!("Create a cluster of {nodes} with Kubernetes v{version}"),
+                part.clone(),
+            ),
+            ApplyFindings::Reconcile(reconciliation) => reconciliation.build_plan(),
+        })
+    }
+
+    fn report_plan(&self) -> OperationReport {
+        report_drift("the cluster differs from the inventory; nothing was changed")
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let ClusterCreation { nodes, version, .. } = match facts {
+            ApplyFindings::Reconcile(reconciliation) => {
+                return Ok(reconciliation.report(ended).await);
+            }
+            ApplyFindings::Create(creation) => creation,
+        };
+        if ended.is_done() {
+            node_marks::record_or_warn(cx, self).await;
+        }
+        let done = OperationReport::done(format!("the cluster runs v{version} on {nodes}"))
+            .hint("get access to it: kopsrun access kubeconfig --to FILE")
+            .hint("take the first backup: kopsrun backup create");
+        Ok(ended.into_report(cx, done, "the cluster is not complete"))
+    }
+}
+
+fn report_drift(message: &str) -> OperationReport {
+    OperationReport {
+        exit_code: DRIFT_CODE,
+        ..OperationReport::done(message)
+    }
+}
+
+impl ApplyOptions {
+    async fn observe_machines(
+        &self,
+        cx: &RunContext,
+        spec: &ClusterSpec,
+    ) -> Result<ClusterCreation, OperationStop> {
+        let refusal = |why| {
+            StepFailure::new(format!("the hosts have no complete cluster, and {why}"))
+                .hint("to create a new cluster: kopsrun apply")
+                .hint("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET")
+        };
+        if self.no_create {
+            return Err(refusal("--no-create is given").into());
+        }
+        if self.is_limited {
+            return Err(refusal("a cluster can't be created with --limit").into());
+        }
+        Ok(ClusterCreation {
+            _locks: cx.lock_controller()?,
+            part: create::build_steps(cx, spec, None, self.rolling.ready_timeout).await?,
+            nodes: count_of(spec.hosts().len(), "node"),
+            version: spec.require_version()?,
+        })
+    }
+}

@@ -1,0 +1,185 @@
+//! `node_labels` and `node_taints` of the inventory, against those of the nodes.
+//!
+//! Only what an earlier `apply` found in the inventory is ever removed. A ConfigMap remembers it: a kubelet could write an annotation
+//! of its node, and have its taints removed.
+
+use super::ApplyOptions;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::node::{self, parse_labels};
+use crate::steps::labels_taints::{NodeMarks, is_temporary};
+use crate::steps::taints::retaint;
+use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, WriteResult, taints};
+use kopsrun_journal::EventSink;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::fmt;
+
+const NAMESPACE: &str = "kube-system";
+const CONFIG_MAP: &str = "kopsrun-applied";
+
+/// The keys of labels, and `key:effect` of taints.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct AppliedMarks {
+    pub(super) labels: Vec<String>,
+    pub(super) taints: Vec<String>,
+}
+
+/// In the words of kubectl: `key=value`, `key=value:NoSchedule`, `key-`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct MarkChanges {
+    pub(super) labels: Vec<String>,
+    pub(super) taints: Vec<String>,
+}
+
+fn taint_name(taint: &NodeTaint) -> String {
+    format!("{}:{}", taint.key, taint.effect)
+}
+
+impl AppliedMarks {
+    fn from_marks(marks: &NodeMarks) -> Self {
+        let lasting = marks.taints.iter().filter(|taint| !is_temporary(taint));
+        Self {
+            labels: marks.labels.keys().cloned().collect(),
+            taints: lasting.map(taint_name).collect(),
+        }
+    }
+}
+
+impl MarkChanges {
+    pub(super) fn find(declared: &NodeMarks, applied: &AppliedMarks, node: &Node) -> Self {
+        let mut changes = Self::default();
+        let labels = node.metadata.labels.clone().unwrap_or_default();
+        for (key, value) in &declared.labels {
+            if labels.get(key) != Some(value) {
+                changes.labels.push(format!("{key}={value}"));
+            }
+        }
+        for key in &applied.labels {
+            if labels.contains_key(key) && !declared.labels.contains_key(key) {
+                changes.labels.push(format!("{key}-"));
+            }
+        }
+        let (present, kept) = (taints(node), AppliedMarks::from_marks(declared).taints);
+        // The inventory may list a taint that a controller removes once the node has started.
+        for taint in declared.taints.iter().filter(|taint| !is_temporary(taint)) {
+            if !present.contains(taint) {
+                let NodeTaint { key, value, effect } = taint;
+                changes.taints.push(format!("{key}={value}:{effect}"));
+            }
+        }
+        for name in present.iter().map(taint_name) {
+            if applied.taints.contains(&name) && !kept.contains(&name) {
+                changes.taints.push(format!("{name}-"));
+            }
+        }
+        changes
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.labels.is_empty() && self.taints.is_empty()
+    }
+
+    pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
+        if !self.taints.is_empty() {
+            retaint(kube, name, |now| parse_labels::taints(now, &self.taints)).await?;
+        }
+        if !self.labels.is_empty() {
+            kube.label(name, &parse_labels::labels(&self.labels)?)
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for MarkChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = Vec::new();
+        for (noun, words) in [("label", &self.labels), ("taint", &self.taints)] {
+            parts.extend(words.iter().map(|word| match word.strip_suffix('-') {
+                Some(name) => format!("remove the {noun} {name}"),
+                None => format!("set the {noun} {word}"),
+            }));
+        }
+        f.write_str(&parts.join(", "))
+    }
+}
+
+/// A variable of the wrong shape must not count as an empty one: labels would be removed.
+pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks, StepFailure> {
+    let wrong = |name, expected| {
+        StepFailure::new(format!(
+            "{host}: `{name}` in the inventory must be {expected}"
+        ))
+    };
+    let read = |name| Ok::<_, StepFailure>((site.value)(host, name)?.unwrap_or(Json::Null));
+    if !matches!(read("node_labels")?, Json::Null | Json::Object(_)) {
+        return Err(wrong("node_labels", "a mapping such as {disk: ssd}"));
+    }
+    if serde_json::from_value::<Option<Vec<String>>>(read("node_taints")?).is_err() {
+        return Err(wrong(
+            "node_taints",
+            "a list such as ['gpu=yes:NoSchedule']",
+        ));
+    }
+    NodeMarks::default().with_inventory(site, host)
+}
+
+/// By the name of the node.
+pub(super) async fn read_applied(
+    kube: &KubeClient,
+) -> Result<BTreeMap<String, AppliedMarks>, StepFailure> {
+    let map = kube.config_map(NAMESPACE, CONFIG_MAP).await?;
+    let data = map.and_then(|map| map.data).unwrap_or_default();
+    let parse = |(node, text): (String, String)| Some((node, serde_json::from_str(&text).ok()?));
+    Ok(data.into_iter().filter_map(parse).collect())
+}
+
+/// Only when the nodes are in line: what is forgotten here is never removed.
+async fn record(site: &ClusterSite, options: &ApplyOptions) -> Result<(), StepFailure> {
+    let kube = node::open(site).await?;
+    let nodes = kube.nodes().await?;
+    let stored = kube.config_map(NAMESPACE, CONFIG_MAP).await?;
+    let mut map: ConfigMap = stored.clone().unwrap_or_default();
+    let before = map.data.take().unwrap_or_default();
+    let mut data = before.clone();
+    data.retain(|name, _| nodes.iter().any(|node| node::name(node) == name));
+    for host in groups::planes_and_workers(site) {
+        let Some(found) = node::find(site, &nodes, &host).filter(|_| options.selects(&host)) else {
+            continue;
+        };
+        let marks = AppliedMarks::from_marks(&read_declared(site, &host)?);
+        let name = node::name(found).to_owned();
+        match marks == AppliedMarks::default() {
+            true => data.remove(&name),
+            false => data.insert(name, serde_json::to_string(&marks).unwrap_or_default()),
+        };
+    }
+    if data == before {
+        return Ok(());
+    }
+    map.metadata.namespace = Some(NAMESPACE.to_owned());
+    map.metadata.name = Some(CONFIG_MAP.to_owned());
+    map.data = Some(data);
+    let written = match stored {
+        Some(_) => kube.replace_config_map(&map).await?,
+        None => kube.create_config_map(&map).await?,
+    };
+    match written {
+        WriteResult::Done(_) => Ok(()),
+        WriteResult::Conflict => Err(StepFailure::new("somebody else has just changed it")),
+    }
+}
+
+/// The next `apply` tries again.
+pub(super) async fn record_or_warn(cx: &RunContext, options: &ApplyOptions) {
+    if let Err(why) = record(&cx.site, options).await {
+        cx.warn(
+            None,
+            format!("the ConfigMap {NAMESPACE}/{CONFIG_MAP} can't be written: {why}"),
+        );
+    }
+}

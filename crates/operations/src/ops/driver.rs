@@ -1,0 +1,94 @@
+//! The course that every operation takes: lock, observe, plan, show, ask, run, report.
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{
+    self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, shown_plan,
+};
+use crate::facts::api_route;
+use kopsrun_journal::{EventSink, RunEnd, RunEvent};
+use tracing::Instrument;
+
+/// Carries out the operation as far as `cx.mode` and the operator allow. All locks are released when it returns.
+pub(crate) async fn execute<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let _locks = operation.lock_controller(cx)?;
+    let result = Box::pin(execute_locked(operation, cx)).await;
+    cx.unlock_cluster().await;
+    result
+}
+
+/// The same under the locks that the run has: for an operation that can only be planned when another is done.
+pub(crate) async fn execute_locked<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let observe = Box::pin(operation.observe(cx));
+    let facts = observe.instrument(tracing::debug_span!("observe")).await?;
+    let plan = operation.plan(&facts)?;
+    show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
+    if !plan.part.planned.is_empty() {
+        if cx.mode.plan_only {
+            return Ok(operation.report_plan());
+        }
+        confirm_plan(cx, &plan).await?;
+        for (name, content) in &plan.part.intents {
+            cx.run.write_file(name, content)?;
+        }
+    }
+    let ended = engine::run(&plan.part.steps, cx, &cx.stop).await?;
+    Box::pin(operation.report(cx, &facts, ended)).await
+}
+
+/// The notes of the plan that the operation would have now, or its refusal. Takes no lock, shows nothing and changes nothing.
+pub(crate) async fn preview<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<Vec<String>, OperationStop> {
+    let cx = cx.for_preview();
+    let facts = Box::pin(operation.observe(&cx)).await?;
+    let plan = operation.plan(&facts)?;
+    if plan.part.planned.is_empty() {
+        let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
+        if report.end != RunEnd::Done {
+            return Err(report.into());
+        }
+    }
+    Ok(plan.part.notes)
+}
+
+async fn show_plan(
+    cx: &RunContext,
+    plan: &OperationPlan,
+    changes_hosts: bool,
+) -> Result<(), OperationStop> {
+    if plan.title.is_empty() {
+        return Ok(());
+    }
+    let mut notes = plan.part.notes.clone();
+    if changes_hosts && !plan.part.planned.is_empty() {
+        notes.extend(engine::playbook_path::plan_notes(&cx.site, &cx.run)?);
+        notes.extend(api_route::plan_notes(&cx.site).await);
+    }
+    Ok(cx.emit_synced(RunEvent::Plan {
+        title: plan.title.clone(),
+        notes,
+        steps: plan.part.planned.clone(),
+    })?)
+}
+
+async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), StepFailure> {
+    let (site, part) = (&cx.site, &plan.part);
+    if let Some(shown) = &site.shown_plan {
+        shown_plan::require_same_steps(&site.runs, shown, &part.planned)?;
+    }
+    // What would be lost stands right above the question, however long the plan is.
+    let question = format!("{}?", plan.title);
+    if cx.mode.yes || site.confirm(question, part.notes.clone()).await {
+        return Ok(());
+    }
+    Err(StepFailure::new(
+        "not confirmed; nothing was changed (--yes skips the confirmation)",
+    ))
+}

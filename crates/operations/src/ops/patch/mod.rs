@@ -1,0 +1,322 @@
+//! Updates of the operating system, node by node: hosts of the control plane and of etcd one at a time, the leader last; one
+//! worker; then the others as budgets allow.
+
+mod advisory;
+mod oval;
+mod packages;
+mod report;
+mod system_change;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::status;
+use crate::facts::node;
+use crate::facts::{concurrent_maintenance, recent_backup};
+use crate::steps::lock_cluster;
+use crate::steps::members;
+use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
+use crate::steps::{maintenance_cordon, readiness};
+use crate::wording::count_of;
+use futures::future::join_all;
+use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::kube::Node;
+use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::JoinName;
+use packages::HostPackages;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use system_change::SystemChange;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "patch";
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RebootPolicy {
+    #[default]
+    IfNeeded,
+    Always,
+    Never,
+}
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PatchOptions {
+    pub security: bool,
+    /// Only these, also where they are held; none: all that aren't held.
+    pub packages: Vec<String>,
+    pub reboot: RebootPolicy,
+    /// A scanner's report, by its absolute path.
+    pub advisory: Option<PathBuf>,
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+pub(crate) struct PatchFindings {
+    change: Arc<SystemChange>,
+    advisory: Vec<advisory::ScannerFinding>,
+    /// How many hosts have something to do, and the steps for them.
+    count: usize,
+    part: PlanPart,
+}
+
+impl Operation for PatchOptions {
+    type Facts = PatchFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let mut names = self.packages.iter();
+        if let Some(odd) = names.find(|name| name.is_empty() || !packages::is_plain(name)) {
+            return Err(StepFailure::new(format!("'{odd}' is not a valid package name")).into());
+        }
+        let advisory = self.advisory.as_deref().map(advisory::read).transpose()?;
+        let kube = node::open(&cx.site).await?;
+        lock_cluster(cx).await?;
+        let nodes = kube.nodes().await?;
+        let change = Arc::new(read_hosts(cx, self, &nodes).await?);
+        let roll = Arc::new(RollingContext {
+            command: COMMAND,
+            step_suffix: String::new(),
+            cx: cx.clone(),
+            kube,
+            options: self.rolling.clone(),
+            change: Arc::clone(&change) as _,
+            probe_worked: Arc::default(),
+        });
+        let targets = targets(&roll, &change, &nodes).await?;
+        let count = targets.len();
+        let part = match count {
+            0 => PlanPart::default(),
+            _ => plan(&roll, &change, &nodes, targets).await?,
+        };
+        Ok(PatchFindings {
+            change,
+            advisory: advisory.unwrap_or_default(),
+            count,
+            part,
+        })
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        Ok(match facts.count {
+            0 => OperationPlan::default(),
+            count => OperationPlan::new(
+                format!("Patch {}", count_of(count, "node")),
+                facts.part.clone(),
+            ),
+        })
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = OperationReport::done(match facts.count {
+            0 => "there is nothing to install; nothing was changed".to_owned(),
+            count => format!("{} patched and healthy", count_of(count, "node")),
+        });
+        let report = ended
+            .into_report(cx, done, rolling::UNDONE)
+            .hints(left_out(&facts.change));
+        if cx.mode.plan_only {
+            return Ok(report);
+        }
+        let written = facts.change.finish_report(&cx.run, &facts.advisory).await;
+        Ok(report.hint(match written {
+            Ok(()) => format!(
+                "patch report: {}",
+                cx.run.dir().entry(report::FILE).display()
+            ),
+            Err(why) => why.message,
+        }))
+    }
+}
+
+fn is_server(site: &ClusterSite, host: &String) -> bool {
+    crate::engine::groups::is_member(site, host) || groups::planes(site).contains(host)
+}
+
+/// Those that belong to the cluster. Their package lists are refreshed, also for a plan.
+async fn read_hosts(
+    cx: &RunContext,
+    options: &PatchOptions,
+    nodes: &[Node],
+) -> Result<SystemChange, StepFailure> {
+    cx.progress("checking the hosts for updates".to_owned());
+    let hosts =
+        options.rolling.hosts.iter().filter(|host| {
+            is_server(&cx.site, host) || node::find(&cx.site, nodes, host).is_some()
+        });
+    let read = hosts.map(async |host| {
+        let leave_out = |why: StepFailure| {
+            why.hint(format!(
+                "repair the host, or exclude it: --limit 'all:!{host}'"
+            ))
+        };
+        let packages = HostPackages::open(&cx.site, host, options)
+            .await
+            .map_err(leave_out)?;
+        let state = packages
+            .state("refresh; updates; kept")
+            .await
+            .map_err(leave_out)?;
+        Ok::<_, StepFailure>((host.clone(), (packages, state)))
+    });
+    let hosts: BTreeMap<_, _> = join_all(read).await.into_iter().collect::<Result<_, _>>()?;
+    if hosts.is_empty() {
+        return Err(StepFailure::new(
+            "none of the selected hosts belongs to the cluster",
+        ));
+    }
+    if let Some(name) = options
+        .packages
+        .iter()
+        .find(|name| !hosts.values().any(|(_, state)| state.has.contains(name)))
+    {
+        return Err(StepFailure::new(format!(
+            "the package {name} is not installed on any selected host"
+        )));
+    }
+    let mut report = report::find_unfinished_report(cx).unwrap_or_default();
+    for (host, (_, state)) in &hosts {
+        report
+            .entry(host.clone())
+            .or_insert_with(|| report::PatchedHost {
+                boot_id_before: state.boot_id.clone(),
+                ..Default::default()
+            });
+    }
+    Ok(SystemChange {
+        options: options.clone(),
+        hosts,
+        report: report.into(),
+    })
+}
+
+/// The hosts on which something is left to do.
+async fn targets(
+    work: &RollingContext,
+    change: &SystemChange,
+    nodes: &[Node],
+) -> Result<Vec<RollingTarget>, StepFailure> {
+    let mut targets = Vec::new();
+    for (host, (_, state)) in &change.hosts {
+        let node = node::find(&work.cx.site, nodes, host);
+        if change.is_done(host, state) && !node.is_some_and(maintenance_cordon::is_held) {
+            continue;
+        }
+        let mut ready = readiness::ReadinessConditions::default();
+        if let Some(node) = node {
+            node::check_inventory_groups(&work.cx.site, node, host)?;
+            ready.drivers = work.kube.drivers(node::name(node)).await?;
+        }
+        targets.push(RollingTarget {
+            name: node.map_or(host.as_str(), node::name).to_owned(),
+            host: host.clone(),
+            is_node: node.is_some(),
+            plane: groups::planes(&work.cx.site).contains(host),
+            ready,
+        });
+    }
+    Ok(targets)
+}
+
+async fn plan(
+    work: &Arc<RollingContext>,
+    change: &SystemChange,
+    nodes: &[Node],
+    targets: Vec<RollingTarget>,
+) -> Result<PlanPart, StepFailure> {
+    let (site, options) = (&work.cx.site, &work.options);
+    let mut notes = concurrent_maintenance::find_maintenance(&work.kube, nodes).await?;
+    concurrent_maintenance::refuse(&notes, options.despite_others)?;
+    let updates: BTreeSet<&str> = change
+        .hosts
+        .values()
+        .flat_map(|(_, state)| &state.updates)
+        .map(|update| update.name.as_str())
+        .collect();
+    notes.push(format!(
+        "packages to update ({}): {}",
+        updates.len(),
+        Vec::from_iter(updates).join(" ")
+    ));
+    notes.extend(left_out(change));
+    let drained: Vec<_> = targets.iter().filter(|target| target.is_node).collect();
+    notes.extend(rolling::survey_pods(&work.kube, &drained, &options.drain).await?);
+
+    let (mut servers, workers): (Vec<_>, Vec<_>) = targets
+        .into_iter()
+        .partition(|target| is_server(site, &target.host));
+    if !servers.is_empty() {
+        if let Some(limit) = options.backup_age {
+            notes.push(format!(
+                "the backup {} is recent and verified",
+                recent_backup::require_recent_backup(site, limit).await?
+            ));
+        }
+        let view = status::etcd(site).await?.view;
+        if view.voters().total == 1 || groups::planes(site).len() == 1 {
+            notes.push("the cluster has only one control-plane node or etcd member: the API is down while it reboots".to_owned());
+        }
+        // What is out of service comes first.
+        servers.sort_by_cached_key(|target| {
+            let own = members::of_host(site, &view, &target.host);
+            let serves = own.is_none_or(ObservedMember::healthy)
+                && change.report()[&target.host].out_of_service_since.is_none();
+            (
+                serves,
+                own.is_some_and(|own| view.leader == Some(own.member.id)),
+            )
+        });
+    }
+    let mut done_before = groups::planes(site);
+    done_before.extend(servers.iter().map(|target| target.host.clone()));
+    let budget = rolling::budget_nodes(site, nodes, &done_before, &workers);
+    let worker_waves = rolling::worker_waves(budget, options.budget, false)?;
+    let worker_waves = worker_waves.iter().map(|wave| {
+        workers
+            .iter()
+            .filter(|target| wave.contains(&target.name))
+            .cloned()
+            .collect()
+    });
+
+    let what = match change.options.reboot {
+        RebootPolicy::IfNeeded => "install updates, reboot if needed",
+        RebootPolicy::Always => "install updates, reboot",
+        RebootPolicy::Never => "install updates, restart services",
+    };
+    let mut all = vec![steps::stage::step(work, "the updates")];
+    let server_waves = servers.into_iter().map(|target| vec![target]);
+    for wave in server_waves.chain(worker_waves) {
+        let title = format!("Patch {}", rolling::names(&wave).join(", "));
+        all.push(steps::wave::step(work, wave, title, what)?);
+    }
+    Ok(PlanPart::new(notes, all))
+}
+
+fn left_out(change: &SystemChange) -> Option<String> {
+    let kept: BTreeSet<&str> = change
+        .hosts
+        .values()
+        .flat_map(|(_, state)| &state.kept)
+        .map(String::as_str)
+        .collect();
+    (!kept.is_empty()).then(|| {
+        format!(
+            "held back: {} (to include one, name it in --packages; for Kubernetes use kopsrun upgrade)",
+            Vec::from_iter(kept).join(" ")
+        )
+    })
+}

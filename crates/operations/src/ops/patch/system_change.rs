@@ -1,0 +1,250 @@
+//! What `patch` does to a node that is drained: install, then reboot or restart services.
+
+use super::advisory::{self, ScannerFinding};
+use super::packages::{HostPackages, SystemState, words_after};
+use super::report::{self, PatchedHost};
+use super::{PatchOptions, RebootPolicy};
+use crate::engine::StepFailure;
+use crate::facts::etcd::status;
+use crate::steps::members;
+use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
+use futures::future::join_all;
+use jiff::Timestamp;
+use kopsrun_cluster::ObservedMember;
+use kopsrun_journal::{EventSink, RecordedRun};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+const PAUSE: Duration = Duration::from_secs(1);
+/// A connection to a machine that went down may hang.
+const ANSWER: Duration = Duration::from_secs(20);
+
+pub(super) struct SystemChange {
+    pub(super) options: PatchOptions,
+    /// With what they were like when the plan was made.
+    pub(super) hosts: BTreeMap<String, (HostPackages, SystemState)>,
+    pub(super) report: Mutex<BTreeMap<String, PatchedHost>>,
+}
+
+impl SystemChange {
+    pub(super) fn report(&self) -> MutexGuard<'_, BTreeMap<String, PatchedHost>> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(
+        &self,
+        run: &RecordedRun,
+        host: &str,
+        change: impl FnOnce(&mut PatchedHost),
+    ) -> Result<(), StepFailure> {
+        let mut report = self.report();
+        change(report.entry(host.to_owned()).or_default());
+        save(run, &report)
+    }
+
+    fn must_reboot(&self, host: &str, now: &SystemState) -> bool {
+        match self.options.reboot {
+            RebootPolicy::Never => false,
+            RebootPolicy::IfNeeded => now.wants_reboot,
+            RebootPolicy::Always => {
+                now.wants_reboot || self.report()[host].boot_id_before == now.boot_id
+            }
+        }
+    }
+
+    pub(super) fn is_done(&self, host: &str, now: &SystemState) -> bool {
+        now.updates.is_empty()
+            && !self.must_reboot(host, now)
+            && self.report()[host].out_of_service_since.is_none()
+    }
+
+    async fn patch(
+        &self,
+        work: &RollingContext,
+        target: &RollingTarget,
+    ) -> Result<(), StepFailure> {
+        let host = &target.host;
+        let (packages, _) = &self.hosts[host];
+        let is_member = crate::engine::groups::is_member(&work.cx.site, host);
+        if is_member {
+            let (etcd, _) = status::open(&work.cx.site).await?;
+            let view = etcd.cluster_view().await?;
+            if let Some(own) = members::of_host(&work.cx.site, &view, host) {
+                members::move_leader_away(&etcd, &view, own.member.id).await?;
+            }
+        }
+        let updates = packages.state("updates").await?.updates;
+        self.record(&work.cx.run, host, |done| {
+            done.updates.retain(|update| !updates.contains(update));
+            done.updates.extend(updates.clone());
+        })?;
+        packages.install(&updates).await?;
+        let now = packages.state("true").await?;
+        if self.must_reboot(host, &now) {
+            reboot(work, packages, &now.boot_id).await?;
+        } else {
+            let said = packages.restart_services().await?;
+            self.record(&work.cx.run, host, |done| {
+                done.restarted.extend(words_after(&said, "restarted "));
+                done.stale = words_after(&said, "stale ");
+            })?;
+        }
+        let boot_id = packages.remote.read_kernel().await?.boot_id;
+        wait(work, host, async || {
+            if is_member
+                && !members::of_host(
+                    &work.cx.site,
+                    &status::etcd(&work.cx.site).await?.view,
+                    host,
+                )
+                .is_some_and(ObservedMember::healthy)
+            {
+                return Err(StepFailure::new("its etcd member isn't healthy"));
+            }
+            // Until then, Ready is what the kubelet said before the reboot.
+            let seen = work
+                .kube
+                .node(&target.name)
+                .await?
+                .and_then(|node| node.status?.node_info);
+            match seen.is_none_or(|seen| seen.boot_id == boot_id) {
+                true => Ok(()),
+                false => Err(StepFailure::new(
+                    "its kubelet has not reported the current boot ID yet",
+                )),
+            }
+        })
+        .await
+    }
+
+    /// Reads every host once more: the report says what is true, not what was meant.
+    pub(super) async fn finish_report(
+        &self,
+        run: &RecordedRun,
+        findings: &[ScannerFinding],
+    ) -> Result<(), StepFailure> {
+        let read = join_all(self.hosts.values().map(async |(packages, _)| {
+            Ok::<_, StepFailure>((
+                packages.state("updates").await?,
+                advisory::check(packages, findings).await?,
+            ))
+        }))
+        .await;
+        let mut report = self.report();
+        for (host, read) in self.hosts.keys().zip(read) {
+            let done = report.entry(host.clone()).or_default();
+            done.unread = read.as_ref().err().map(|why| why.message.clone());
+            if let Ok((now, advisories)) = read {
+                done.updates.retain(|update| !now.updates.contains(update));
+                (done.rebooted, done.wants_reboot) =
+                    (now.boot_id != done.boot_id_before, now.wants_reboot);
+                (done.pending, done.advisories) = (now.updates, advisories);
+            }
+            run.inform(Some(host), done.line());
+        }
+        save(run, &report)
+    }
+}
+
+fn save(run: &RecordedRun, report: &BTreeMap<String, PatchedHost>) -> Result<(), StepFailure> {
+    run.write_file(
+        report::FILE,
+        &serde_json::to_vec_pretty(report).unwrap_or_default(),
+    )
+    .map_err(|error| StepFailure::new(format!("the report can't be written: {error}")))
+}
+
+async fn reboot(
+    work: &RollingContext,
+    packages: &HostPackages,
+    boot_id: &str,
+) -> Result<(), StepFailure> {
+    let remote = &packages.remote;
+    work.cx.progress(format!("rebooting {}", remote.name));
+    // The answer is quicker than the reboot that way.
+    remote
+        .script("setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &")
+        .await?;
+    wait(work, &remote.name, async || {
+        let now = tokio::time::timeout(ANSWER, remote.read_kernel())
+            .await
+            .map_err(|_| StepFailure::new("it is unreachable"))??;
+        match now.boot_id == boot_id {
+            true => Err(StepFailure::new("it hasn't rebooted")),
+            false => Ok(()),
+        }
+    })
+    .await
+}
+
+async fn wait<F: Future<Output = Result<(), StepFailure>>>(
+    work: &RollingContext,
+    host: &str,
+    is_back: impl Fn() -> F,
+) -> Result<(), StepFailure> {
+    let limit = work.options.ready_timeout.0;
+    let look = || async { Ok(is_back().await.map_err(|why| why.message)) };
+    let late = |why| {
+        StepFailure::new(format!(
+            "{host} isn't back after {} s: {why}",
+            limit.as_secs()
+        ))
+        .hint("check its console; no further node will be patched")
+    };
+    work.cx
+        .wait()
+        .uninterruptible()
+        .until(&format!("{host} to come back"), (PAUSE, limit), look, late)
+        .await
+}
+
+impl NodeChange for SystemChange {
+    fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
+        let each: Vec<_> = self
+            .hosts
+            .values()
+            .map(|(packages, state)| packages.download(&state.updates))
+            .collect();
+        Box::pin(async { join_all(each).await.into_iter().collect() })
+    }
+
+    fn is_applied<'a>(
+        &'a self,
+        _: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool> {
+        Box::pin(async {
+            let (packages, _) = &self.hosts[&target.host];
+            Ok(self.is_done(&target.host, &packages.state("updates").await?))
+        })
+    }
+
+    fn apply<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(self.patch(work, target))
+    }
+
+    fn note_service(
+        &self,
+        work: &RollingContext,
+        host: &str,
+        serves: bool,
+    ) -> Result<(), StepFailure> {
+        self.record(&work.cx.run, host, |done| {
+            let since = done
+                .out_of_service_since
+                .take()
+                .unwrap_or_else(Timestamp::now);
+            match serves {
+                true => {
+                    done.out_of_service_seconds += Timestamp::now().duration_since(since).as_secs();
+                }
+                false => done.out_of_service_since = Some(since),
+            }
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! What differs between the record of a backup set and the new machines. A difference is reported, and stops nothing.
+
+use super::set_contents::SetContents;
+use crate::facts::spec::ClusterSpec;
+use crate::tools::backup::record::{InstalledSoftware, MANIFEST_DIR};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Name, old value and new value, where both have the name.
+fn changed_values<'a>(
+    old: &'a BTreeMap<String, String>,
+    new: &'a BTreeMap<String, String>,
+) -> impl Iterator<Item = (&'a String, &'a String, &'a String)> {
+    let both = old
+        .iter()
+        .filter_map(|(name, old)| Some((name, old, new.get(name)?)));
+    both.filter(|(_, old, new)| old != new)
+}
+
+pub(super) fn compare_software(old: &InstalledSoftware, new: &InstalledSoftware) -> Vec<String> {
+    let versions = changed_values(&old.system, &new.system)
+        .chain(changed_values(&old.packages, &new.packages))
+        .map(|(name, old, new)| format!("{name} is {new}, was {old}"));
+    // Another version explains another hash.
+    let programs = changed_values(&old.programs, &new.programs)
+        .filter(|(name, ..)| old.packages.get(*name) == new.packages.get(*name))
+        .map(|(name, old, new)| format!("{name} has the SHA-256 {new:.12}, had {old:.12}"));
+    versions.chain(programs).collect()
+}
+
+pub(super) fn compare_images(
+    old: &BTreeMap<String, String>,
+    new: &BTreeMap<String, String>,
+) -> Vec<String> {
+    changed_values(old, new)
+        .map(|(name, old, new)| format!("the image {name} is {new:.19}, was {old:.19}"))
+        .collect()
+}
+
+/// Manifests of the inventory that the set has not recorded with this content. A new controller may not have them at all.
+pub(super) fn compare_manifests(spec: &ClusterSpec, contents: &SetContents) -> Vec<String> {
+    let files = contents.files.iter();
+    let recorded = files.filter(|(path, _)| path.starts_with(MANIFEST_DIR));
+    let recorded = Vec::from_iter(recorded.map(|(_, file)| file.content.expose()));
+    let differs = |path: &&PathBuf| {
+        !recorded.is_empty() && std::fs::read(path).is_ok_and(|now| !recorded.contains(&&now))
+    };
+    let describe = |path: &PathBuf| {
+        format!(
+            "{} has changed since the backup: add-ons come back as they were then",
+            path.display()
+        )
+    };
+    spec.manifests().filter(differs).map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_is_reported_only_where_no_version_explains_it() {
+        let old = InstalledSoftware::parse(
+            "package runc 1.1\nprogram runc aa\npackage kubelet 1\nprogram kubelet bb\nprogram crio cc",
+        );
+        let new = InstalledSoftware::parse(
+            "package runc 1.2\nprogram runc dd\npackage kubelet 1\nprogram kubelet ee",
+        );
+        assert_eq!(
+            compare_software(&old, &new),
+            ["runc is 1.2, was 1.1", "kubelet has the SHA-256 ee, had bb"]
+        );
+        assert!(compare_software(&old, &old).is_empty());
+    }
+}

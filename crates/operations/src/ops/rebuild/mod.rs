@@ -1,0 +1,164 @@
+//! Empty machines and a backup set become the cluster that the set was taken of.
+//!
+//! It is a creation with a seed: kubeadm finds the old CAs and keys, and an etcd that has the old data. What the data says of the old
+//! machines is corrected before the first other machine joins.
+
+mod configuration;
+mod differences;
+mod old_cluster;
+mod seed_files;
+mod set_contents;
+mod steps;
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::spec::ClusterSpec;
+use crate::steps::create::{self, ClusterPresence, ClusterSeed};
+use crate::steps::readiness::ReadyTimeout;
+use crate::tools::backup::backup_locations;
+use crate::wording::{count_of, format_duration};
+use configuration::RebuildConfiguration;
+use jiff::Timestamp;
+use kopsrun_backup::BackupSet;
+use serde::{Deserialize, Serialize};
+use set_contents::SetContents;
+use std::sync::{Arc, OnceLock};
+use steps::RebuildContext;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "rebuild";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RebuildOptions {
+    /// Name of the set.
+    pub set: String,
+    /// The old cluster may live where the controller reaches it. The new machines must still not reach it.
+    pub isolated: bool,
+    /// How long pods may take to become ready.
+    pub workload_timeout: ReadyTimeout,
+}
+
+impl Operation for RebuildOptions {
+    type Facts = (Arc<RebuildContext>, PlanPart);
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let declared = ClusterSpec::read(&cx.site)?;
+        let set = backup_locations::find_set(&cx.site.places(), &self.set, cx).await?;
+        let set = set.ok_or_else(|| {
+        StepFailure::new(format!("there is no backup set {}", self.set))
+            .hint("on a new controller, name the store with --store, or with kopsrun_stores in the inventory")
+            .hint("list the sets: kopsrun backup list")
+    })?;
+        let contents =
+            SetContents::open(set, cx.site.backup_keys.clone(), declared.planes.clone()).await?;
+        let presence = create::find_cluster(&cx.site).await?;
+        if let ClusterPresence::Exists { evidence } = &presence {
+            return Err(refuse_existing_cluster(evidence).into());
+        }
+        let is_declared = |name: &str| (cx.site.variable)(&declared.planes[0], name).is_some();
+        let configuration = RebuildConfiguration::new(&declared, &is_declared, &contents.cluster);
+        let spec = configuration.spec;
+        old_cluster::require_silence(&cx.site, &spec, &contents, &presence, self.isolated).await?;
+        seed_files::require_named_files(&cx.site, &spec, &contents).await?;
+        let files = seed_files::select_files(&contents);
+        let notes = [
+            describe_loss(&contents.set, &spec, Timestamp::now()),
+            configuration.notes,
+            contents.notes.clone(),
+            seed_files::describe_outside(&files),
+            differences::compare_manifests(&spec, &contents),
+        ];
+        let work = Arc::new(RebuildContext {
+            cx: cx.clone(),
+            init_host: create::choose_init_host(&spec, &presence),
+            spec,
+            contents,
+            workload_timeout: self.workload_timeout.0,
+            workloads: OnceLock::new(),
+        });
+        let seed = ClusterSeed {
+            origin: self.set.clone(),
+            init_host: work.init_host.clone(),
+            cluster_configuration: Some(configuration.cluster),
+            kubelet_configuration: configuration.kubelet,
+            proxy_configuration: work.contents.cluster.proxy.clone(),
+            files,
+            before_init: steps::before_init(&work),
+            after_init: steps::after_init(&work),
+            after_joins: steps::after_joins(&work),
+        };
+        let creation =
+            create::build_steps(cx, &work.spec, Some(seed), ReadyTimeout::default()).await?;
+        Ok((
+            work,
+            PlanPart::from_notes(notes.concat()).followed_by(creation),
+        ))
+    }
+
+    fn plan(&self, (_, part): &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let title = format!("Rebuild the cluster from {}", self.set);
+        Ok(OperationPlan::new(title, part.clone()))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        (rebuild, _): &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = OperationReport::done(format!(
+            "the cluster is back as it was at {}: {}, {}",
+            format_time(rebuild.contents.set.manifest.taken),
+            count_of(rebuild.spec.hosts().len(), "node"),
+            rebuild.workloads.get().map_or("", String::as_str)
+        ))
+        .hint("restore the contents of volumes from their own backups")
+        .hint("back up the new machines: kopsrun backup create");
+        Ok(ended.into_report(cx, done, "the machines keep what was installed"))
+    }
+}
+
+/// A half-made cluster of another origin is refused by the creation.
+fn refuse_existing_cluster(evidence: &str) -> StepFailure {
+    StepFailure::new(format!("a rebuild needs empty machines, but {evidence}"))
+        .hint("if the cluster is down, bring it back with the least data loss: kopsrun recover")
+        .hint("to see whether it runs: kopsrun status")
+}
+
+fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<String> {
+    let manifest = &set.manifest;
+    let age = now.duration_since(manifest.taken).as_secs_f64();
+    let mut notes = vec![
+        format!(
+            "all changes since {} will be lost: the backup set is {} old",
+            format_time(manifest.taken),
+            format_duration(age.max(0.0))
+        ),
+        "the contents of volumes are not in a backup set".to_owned(),
+        "the old machines must stay powered off: they have the same CAs and names".to_owned(),
+    ];
+    let hosts = spec.hosts();
+    let old = manifest.nodes.iter().map(|archive| &archive.node);
+    let old = old.chain(manifest.missing.iter().map(|missing| &missing.node));
+    let gone = Vec::from_iter(old.filter(|node| !hosts.contains(node)).cloned());
+    if !gone.is_empty() {
+        notes.push(format!(
+            "nodes that are not in the inventory will be deleted, with their labels and unmanaged pods: {}",
+            gone.join(", ")
+        ));
+    }
+    if set.mark().is_none() {
+        notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
+    }
+    notes
+}
+
+fn format_time(time: Timestamp) -> String {
+    time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+}

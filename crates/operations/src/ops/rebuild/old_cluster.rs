@@ -1,0 +1,148 @@
+//! Whether the cluster of a backup set still lives. Two clusters with the same keys would both run its jobs and use its volumes.
+
+use super::set_contents::SetContents;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::node;
+use crate::facts::spec::ClusterSpec;
+use crate::facts::urls;
+use crate::steps::create::ClusterPresence;
+use futures::future::{BoxFuture, join_all};
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
+use kopsrun_cluster::pki::port_certificate::server_certificate;
+use kopsrun_connection::HostTunnel;
+use kopsrun_safe_types::secret::Secret;
+use std::collections::BTreeSet;
+use std::io;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+const ETCD_PORT: u16 = 2379;
+
+/// The network as the controller sees it.
+struct ControllerNetwork;
+
+impl HostAccess for ControllerNetwork {
+    fn host(&self) -> &'static str {
+        "the controller"
+    }
+
+    fn read<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn connect_port<'a>(
+        &'a self,
+        address: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<HostTunnel>> {
+        Box::pin(async move {
+            let stream = tokio::net::TcpStream::connect((address, port)).await?;
+            Ok(Box::new(stream) as HostTunnel)
+        })
+    }
+}
+
+/// Refuses where an old address or an endpoint shows a certificate of the set's CAs, to the controller or to a new machine.
+pub(super) async fn require_silence(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    contents: &SetContents,
+    presence: &ClusterPresence,
+    isolated: bool,
+) -> Result<(), StepFailure> {
+    let mut accesses: Vec<Box<dyn HostAccess>> = Vec::new();
+    for host in &spec.planes {
+        accesses.push(Box::new(site.host(host).await?));
+    }
+    if !isolated {
+        accesses.push(Box::new(ControllerNetwork));
+    }
+    let ports = list_ports(site, spec, contents, presence);
+    let authorities =
+        ["ca.crt", "etcd/ca.crt"].map(|name| contents.files.get(&format!("{KUBEADM_PKI}/{name}")));
+    let probes = accesses.iter().flat_map(|access| {
+        ports.iter().map(move |(address, port)| async move {
+            let shown = server_certificate(access.as_ref(), address, *port).await?;
+            let mut authorities = authorities.iter().flatten();
+            (authorities.any(|ca| is_signed_by(&shown, ca.content.expose()))).then(|| {
+                format!(
+                    "{} reaches it at {}:{port}",
+                    access.host(),
+                    urls::url_host(address)
+                )
+            })
+        })
+    });
+    let Some(evidence) = join_all(probes).await.into_iter().flatten().next() else {
+        return Ok(());
+    };
+    Err(StepFailure::new(format!(
+        "the cluster of {} is still running: {evidence}",
+        contents.set.manifest.set
+    ))
+    .hint("to replace it, power its machines off first")
+    .hint("for a test, use machines that can't reach it, and --isolated")
+    .hint("to repair it instead, with its own inventory: kopsrun recover"))
+}
+
+fn list_ports(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    contents: &SetContents,
+    presence: &ClusterPresence,
+) -> BTreeSet<(String, u16)> {
+    let old = &contents.cluster;
+    let api_port = old
+        .command
+        .flag("secure-port")
+        .and_then(|port| port.parse().ok());
+    let ports = [api_port.unwrap_or(PORT), ETCD_PORT];
+    let mut all: BTreeSet<_> = (old.addresses.iter())
+        .flat_map(|address| ports.map(|port| (address.clone(), port)))
+        .collect();
+    match presence {
+        ClusterPresence::Absent => {
+            let new = spec.endpoint.host_and_port();
+            let endpoints = old.endpoint().into_iter().chain([new.as_str()]);
+            all.extend(endpoints.filter_map(urls::host_and_port));
+        }
+        // By now the endpoints and the machines' own addresses may lead to the rebuilt cluster.
+        _ => {
+            let hosts = spec.hosts();
+            let own = Vec::from_iter(hosts.iter().filter_map(|host| node::address(site, host)));
+            all.retain(|(address, _)| !own.contains(address));
+        }
+    }
+    all
+}
+
+fn is_signed_by(der: &[u8], authorities: &[u8]) -> bool {
+    let Ok((_, shown)) = X509Certificate::from_der(der) else {
+        return false;
+    };
+    let mut blocks = Pem::iter_from_buffer(authorities).map_while(Result::ok);
+    blocks.any(|block| {
+        let ca = block.parse_x509();
+        ca.is_ok_and(|ca| shown.verify_signature(Some(ca.public_key())).is_ok())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_cluster_at_an_old_address_is_not_the_old_cluster() {
+        let make = || {
+            rcgen::generate_simple_self_signed(["kubernetes".to_owned()])
+                .expect("made")
+                .cert
+        };
+        let (ours, other) = (make(), make());
+        assert!(is_signed_by(ours.der(), ours.pem().as_bytes()));
+        assert!(!is_signed_by(other.der(), ours.pem().as_bytes()));
+    }
+}

@@ -1,0 +1,275 @@
+//! The files of an old control-plane node that all new ones get: CAs, keys, and whatever else the control plane had mounted.
+
+use super::configuration::{RecordedCluster, StaticPod};
+use super::set_contents::SetContents;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::spec::ClusterSpec;
+use crate::steps::create::SeedFile;
+use jiff::Timestamp;
+use kopsrun_backup::ControlPlaneArchive;
+use kopsrun_backup::find_certificates::BEFORE;
+use kopsrun_backup::manifest::{NodeArchive, SetManifest};
+use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_PKI, MANIFESTS};
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_safe_types::secret::Secret;
+
+/// Below [`KUBEADM_PKI`].
+const KEYS: &str =
+    "ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key";
+/// kubeadm issues these for each machine: below [`KUBEADM_PKI`], as `.crt` and `.key`.
+const LEAVES: &str = "apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-client etcd/server etcd/peer etcd/healthcheck-client";
+/// The same in /etc/kubernetes, as `.conf`.
+const KUBECONFIGS: &str = "admin super-admin controller-manager scheduler kubelet";
+/// Files of the API server's flags that it writes itself.
+const OUTPUT_FLAGS: [&str; 2] = ["audit-log-path", "cert-dir"];
+
+fn relative_path<'a>(path: &'a str, dir: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(dir.trim_end_matches('/'))?;
+    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+fn belongs_to_machine(path: &str) -> bool {
+    let stem = path.rsplit_once('.').map_or(path, |(stem, _)| stem);
+    let is_one_of =
+        |dir: &str, names: &str| names.split(' ').any(|name| stem == format!("{dir}/{name}"));
+    path.contains(BEFORE)
+        || is_one_of(KUBEADM_PKI, LEAVES)
+        || is_one_of(KUBE_DIR, KUBECONFIGS)
+        || [MANIFESTS, MANIFESTS_ASIDE, "/var/lib/kubelet", "/kopsrun"]
+            .iter()
+            .any(|dir| relative_path(path, dir).is_some())
+}
+
+/// A pod sees nothing else of its host, so this covers all that flags name, and all that those files name.
+fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
+    let pods = cluster.other_pods.iter().chain([&cluster.api_server]);
+    let is_mounted = pods.flat_map(StaticPod::mounts).any(|mount| {
+        let dir = mount["hostPath"].as_str();
+        dir.is_some_and(|dir| relative_path(path, dir).is_some())
+    });
+    (is_mounted || relative_path(path, KUBEADM_PKI).is_some()) && !belongs_to_machine(path)
+}
+
+pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
+    let files = contents.files.iter();
+    let shared = files.filter(|(path, _)| is_shared(path, &contents.cluster));
+    let seeds = shared.filter_map(|(path, file)| {
+        Some(SeedFile {
+            path: HostPath::new(path)?,
+            content: file.content.clone(),
+            mode: file.mode,
+        })
+    });
+    let outputs = output_files(&contents.cluster).into_iter();
+    let outputs = outputs.filter(|path| !contents.files.contains_key(path.as_str()));
+    let outputs = outputs.map(|path| SeedFile {
+        path,
+        content: Secret::new(Vec::new()),
+        mode: 0o600,
+    });
+    seeds.chain(outputs).collect()
+}
+
+/// Such as an audit log. The kubelet doesn't create the directory of a `FileOrCreate`, and then never starts the pod.
+fn output_files(cluster: &RecordedCluster) -> Vec<HostPath> {
+    let mounts = cluster.api_server.mounts();
+    let written = mounts.iter().filter(|mount| {
+        mount["readOnly"] != true
+            && matches!(mount["pathType"].as_str(), Some("File" | "FileOrCreate"))
+    });
+    Vec::from_iter(written.filter_map(|mount| HostPath::new(mount["hostPath"].as_str()?)))
+}
+
+pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
+    let mut paths = KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}"));
+    paths.find(|path| node.file(path).is_none_or(|file| file.sha256.is_empty()))
+}
+
+/// Nobody can tell which of two keys is the cluster's. A CA certificate may have been renewed on one node only: its key counts.
+pub(super) fn require_same_keys(
+    source: ControlPlaneArchive<'_>,
+    planes: &[ControlPlaneArchive<'_>],
+) -> Result<(), StepFailure> {
+    let key = |node: &NodeArchive, path: &str| {
+        let file = node.file(path).filter(|file| !file.sha256.is_empty())?;
+        let certified = file.certificate.as_ref().map(|ca| &ca.spki_sha256);
+        Some(certified.unwrap_or(&file.sha256).clone())
+    };
+    for path in KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}")) {
+        let ours = key(&source, &path);
+        let mut others = planes.iter().filter(|other| key(other, &path).is_some());
+        if let Some(other) = others.find(|other| key(other, &path) != ours) {
+            return Err(StepFailure::new(format!(
+                "the control-plane nodes {} and {} have different keys in {path}",
+                source.node, other.node
+            ))
+            .hint("choose a set from before they differed: kopsrun backup list"));
+        }
+    }
+    Ok(())
+}
+
+/// For the plan: a mount can lead anywhere, also to files that root runs.
+pub(super) fn describe_outside(files: &[SeedFile]) -> Vec<String> {
+    let paths = files.iter().map(|file| file.path.as_str());
+    let outside = Vec::from_iter(paths.filter(|path| relative_path(path, KUBE_DIR).is_none()));
+    let note = format!(
+        "these files are written outside {KUBE_DIR}: {}",
+        outside.join(", ")
+    );
+    Vec::from_iter((!outside.is_empty()).then_some(note))
+}
+
+/// kubeadm would make a new key in silence, and nothing of the old cluster would trust it.
+pub(super) fn require_keys(
+    node: ControlPlaneArchive<'_>,
+    now: Timestamp,
+) -> Result<(), StepFailure> {
+    if let Some(path) = missing_key(&node) {
+        return Err(StepFailure::new(format!(
+            "no control-plane node in the backup set has all CAs and keys: {} lacks {path}",
+            node.node
+        ))
+        .hint(
+            "with an external CA, set the machines up with kubeadm, then: kopsrun restore etcd SET",
+        ));
+    }
+    let files = KEYS
+        .split(' ')
+        .filter_map(|name| node.file(&format!("{KUBEADM_PKI}/{name}")));
+    for file in files {
+        if file
+            .certificate
+            .as_ref()
+            .is_some_and(|ca| ca.not_after < now)
+        {
+            return Err(StepFailure::new(format!(
+                "the CA {} in the backup set has expired",
+                file.path
+            ))
+            .hint("check the controller's clock, or choose a newer set: kopsrun backup list"));
+        }
+    }
+    Ok(())
+}
+
+/// Flags of the API server that name a file, each with the file's path on the host.
+fn named_files(cluster: &RecordedCluster) -> Vec<(&str, String)> {
+    let mounts = cluster.api_server.mounts();
+    let on_host = |path: &str| {
+        let places = mounts.iter().filter_map(|mount| {
+            let rest = relative_path(path, mount["mountPath"].as_str()?)?;
+            let dir = mount["hostPath"].as_str()?.trim_end_matches('/');
+            Some((rest.len(), format!("{dir}{rest}")))
+        });
+        places.min().map(|(_, path)| path)
+    };
+    let flags = cluster.own_flags().into_iter();
+    flags
+        .filter(|(flag, _)| !OUTPUT_FLAGS.contains(flag))
+        .filter_map(|(flag, value)| Some((flag, on_host(value)?)))
+        .collect()
+}
+
+/// A set from before sets followed the flags may lack such a file. Then the operator has to bring it.
+pub(super) async fn require_named_files(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    contents: &SetContents,
+) -> Result<(), StepFailure> {
+    for (flag, path) in named_files(&contents.cluster) {
+        if contents.files.contains_key(&path) {
+            continue;
+        }
+        for host in &spec.planes {
+            let script = format!("[ ! -e {} ] || echo yes", quote(&path));
+            if site.host(host).await?.script(&script).await?.trim() != "yes" {
+                return Err(StepFailure::new(format!(
+                    "the API server needs {path} for --{flag}, but neither the backup set nor {host} has it"
+                ))
+                .hint("copy the file to all new control-plane machines, then run this command again"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// What the old control-plane nodes had, and the new ones don't get.
+pub(super) fn describe_omissions(
+    manifest: &SetManifest,
+    source: ControlPlaneArchive<'_>,
+    planes: &[ControlPlaneArchive<'_>],
+    cluster: &RecordedCluster,
+) -> Vec<String> {
+    let usual = [
+        "etcd",
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+    ];
+    let mut notes = Vec::from_iter(manifest.gaps.iter().map(ToString::to_string));
+    for file in source.files.iter().filter(|file| !file.sha256.is_empty()) {
+        let pod = relative_path(&file.path, MANIFESTS).and_then(|name| name.strip_suffix(".yaml"));
+        if pod.is_some_and(|pod| !usual.contains(&pod.trim_start_matches('/'))) {
+            notes.push(format!(
+                "the static pod {} is not restored; to get its manifest: kopsrun backup fetch {} --to DIR",
+                file.path, manifest.set
+            ));
+        }
+        let differs = |other: &&ControlPlaneArchive<'_>| {
+            missing_key(other).is_none()
+                && (other.file(&file.path)).is_some_and(|other| other.sha256 != file.sha256)
+        };
+        if let Some(other) = planes.iter().find(differs)
+            && is_shared(&file.path, cluster)
+        {
+            notes.push(format!(
+                "{} differed between {} and {}: the first is used",
+                file.path, source.node, other.node
+            ));
+        }
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::configuration::tests::recorded_cluster;
+    use super::*;
+
+    #[test]
+    fn keys_and_mounted_files_are_shared_and_nothing_else() {
+        let cluster = recorded_cluster();
+        for path in [
+            "/etc/kubernetes/pki/etcd/ca.key",
+            "/etc/kubernetes/pki/oidc.crt",
+            "/srv/enc/keys.yaml",
+        ] {
+            assert!(is_shared(path, &cluster), "{path}");
+        }
+        for path in [
+            "/etc/kubernetes/pki/apiserver.key",
+            "/etc/kubernetes/pki/etcd/peer.crt",
+            "/etc/kubernetes/pki/ca.crt.before-1",
+            "/etc/kubernetes/admin.conf",
+            "/srv/encore",
+            "/root/.ssh/authorized_keys",
+        ] {
+            assert!(!is_shared(path, &cluster), "{path}");
+        }
+    }
+
+    #[test]
+    fn flags_name_files_through_the_mounts() {
+        assert_eq!(
+            named_files(&recorded_cluster()),
+            [(
+                "encryption-provider-config",
+                "/srv/enc/keys.yaml".to_owned()
+            )]
+        );
+    }
+}

@@ -1,0 +1,19 @@
+//! A snapshot holds the alarms of its members. They would refuse every write of the new cluster, and nobody else would clear them.
+
+use super::RebuildContext;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::facts::etcd::status;
+
+pub(super) fn step() -> StepDefinition<RebuildContext> {
+    StepDefinition::once("etcd-alarms", run)
+        .title("Check that etcd accepts writes")
+        .sentence("disarm the alarms of former members that the snapshot holds, then write a key")
+}
+
+async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
+    let etcd = status::open_through(&[work.cx.site.host(&work.init_host).await?]).await?;
+    etcd.disarm_former_members().await?;
+    etcd.check_writes().await?;
+    Ok("a write has succeeded".to_owned())
+}

@@ -1,0 +1,44 @@
+//! The new machines' software beside the old ones'.
+
+use super::RebuildContext;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::ops::rebuild::differences::compare_software;
+use crate::tools::backup::record::InstalledSoftware;
+use crate::wording::count_of;
+use futures::future::try_join_all;
+use kopsrun_journal::EventSink;
+use std::collections::BTreeMap;
+
+pub(super) fn step() -> StepDefinition<RebuildContext> {
+    StepDefinition::once("compare-software", run)
+        .title("Compare the software with the backup set")
+        .sentence(
+            "report where system, packages or hashes of programs differ from the old machines",
+        )
+}
+
+async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
+    let recorded = &work.contents.software;
+    let Some(usual) = recorded.get(&work.contents.source_node) else {
+        return Ok("the backup set has nothing to compare with".to_owned());
+    };
+    let hosts = work.spec.hosts();
+    let read = hosts.iter().map(|host| async move {
+        InstalledSoftware::read_from_host(&work.cx.site.host(host).await?).await
+    });
+    let mut differences = BTreeMap::<String, Vec<&str>>::new();
+    for (host, new) in hosts.iter().zip(try_join_all(read).await?) {
+        for difference in compare_software(recorded.get(host).unwrap_or(usual), &new) {
+            differences.entry(difference).or_default().push(host);
+        }
+    }
+    for (difference, hosts) in &differences {
+        work.cx
+            .warn(None, format!("{}: {difference}", hosts.join(", ")));
+    }
+    Ok(match differences.len() {
+        0 => "same system, packages and hashes as before".to_owned(),
+        count => count_of(count, "difference"),
+    })
+}

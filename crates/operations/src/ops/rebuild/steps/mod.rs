@@ -1,0 +1,141 @@
+//! The steps that a rebuild adds to a creation, and what they share.
+
+mod alarms;
+mod compare;
+mod old_addresses;
+mod restore;
+mod stale_objects;
+mod webhooks;
+mod workloads;
+
+use super::set_contents::SetContents;
+use crate::engine::step::StepDefinition;
+use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::node::{self, api};
+use crate::facts::spec::ClusterSpec;
+use crate::facts::urls;
+use constcat::concat;
+use indexmap::IndexMap;
+use kopsrun_cluster::kube::{KubeClient, PORT};
+use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
+pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
+use serde_json::{Value as Json, json};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Controllers that have just started write to the same objects.
+const WRITE_ATTEMPTS: u32 = 10;
+
+pub(crate) struct RebuildContext {
+    pub(super) cx: RunContext,
+    pub(super) spec: ClusterSpec,
+    pub(super) contents: SetContents,
+    pub(super) init_host: String,
+    pub(super) workload_timeout: Duration,
+    /// How many pods run, for the last line.
+    pub(super) workloads: OnceLock<String>,
+}
+
+pub(super) fn before_init(work: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(work, [compare::step(), restore::step(&work.init_host)])
+}
+
+pub(super) fn after_init(work: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(
+        work,
+        [
+            alarms::step(),
+            webhooks::exempt_step(),
+            stale_objects::step(),
+        ],
+    )
+}
+
+pub(super) fn after_joins(work: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(work, [workloads::step(), webhooks::enforce_step()])
+}
+
+fn bind_steps<const N: usize>(
+    work: &Arc<RebuildContext>,
+    steps: [StepDefinition<RebuildContext>; N],
+) -> PlanPart {
+    PlanPart::from_steps(steps.map(|step| step.bind_context(work)))
+}
+
+fn text(value: &Json) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl RebuildContext {
+    fn init_address(&self) -> Result<String, StepFailure> {
+        let address = node::address(&self.cx.site, &self.init_host).ok_or_else(|| {
+            StepFailure::new(format!(
+                "{} has no IP address in the inventory",
+                self.init_host
+            ))
+            .hint("set `ip` for all control-plane hosts")
+        })?;
+        Ok(urls::url_host(&address))
+    }
+
+    /// Never through the endpoint or `--kubeconfig`: they may lead to another cluster.
+    async fn kube(&self) -> Result<KubeClient, StepFailure> {
+        api::plane(&self.cx.site, &self.init_host).await
+    }
+
+    /// Changes one object, if it exists and `change` makes a difference.
+    async fn update_object(
+        &self,
+        kube: &KubeClient,
+        path: &str,
+        change: &(dyn Fn(&mut Json) + Sync),
+    ) -> Result<(), StepFailure> {
+        let mut attempt = 0;
+        while let Some(before) = kube.object(path).await? {
+            let mut object = before.clone();
+            change(&mut object);
+            if object == before {
+                break;
+            }
+            attempt += 1;
+            match self
+                .kubectl(&["replace", "--raw", path, "-f", "-"], &object)
+                .await
+            {
+                Err(_) if attempt < WRITE_ATTEMPTS => {
+                    tokio::time::sleep(Duration::from_millis(500)).await;
+                }
+                result => return result,
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_object(&self, path: &str) -> Result<(), StepFailure> {
+        match self.kubectl(&["delete", "--raw", path], &Json::Null).await {
+            Err(why) if why.message.contains("NotFound") => Ok(()),
+            result => result,
+        }
+    }
+
+    /// With `--raw` it needs no discovery, which fails while the pods of aggregated APIs are down.
+    async fn kubectl(&self, words: &[&str], input: &Json) -> Result<(), StepFailure> {
+        let server = format!("--server=https://{}:{PORT}", self.init_address()?);
+        let start = [
+            "kubectl",
+            concat!("--kubeconfig=", ADMIN_KUBECONFIG),
+            "--request-timeout=60s",
+            &server,
+        ];
+        let arguments = json!({
+            "argv": ([&start, words].concat()),
+            "stdin": input.to_string(),
+            "expand_argument_vars": false,
+        });
+        let remote = self.cx.site.host(&self.init_host).await?;
+        remote
+            .run(remote.task("command", arguments), IndexMap::new())
+            .await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,46 @@
+//! Add-ons that work without kube-proxy have the API endpoint in settings of their own. kopsrun names them, and changes none.
+
+use super::{RebuildContext, text};
+use crate::engine::StepFailure;
+use crate::facts::node;
+use crate::facts::urls;
+use crate::ops::rebuild::configuration::{items, names_any};
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_journal::EventSink;
+use serde_json::json;
+
+pub(super) async fn warn_of_old_addresses(
+    work: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<(), StepFailure> {
+    let old = &work.contents.cluster;
+    let host_of = |endpoint: &str| urls::host_and_port(endpoint).map(|(host, _)| host);
+    let mut gone = old.addresses.clone();
+    gone.extend(old.endpoint().and_then(host_of));
+    let planes = work.spec.planes.iter();
+    let current = planes.filter_map(|host| node::address(&work.cx.site, host));
+    for address in current.chain(host_of(&work.spec.endpoint.host_and_port())) {
+        gone.remove(&address);
+    }
+    gone.retain(|address| !["127.0.0.1", "localhost", "::1"].contains(&address.as_str()));
+    if gone.is_empty() {
+        return Ok(());
+    }
+    for (kind, path, part) in [
+        ("ConfigMap", "/api/v1/configmaps", "data"),
+        ("DaemonSet", "/apis/apps/v1/daemonsets", "spec"),
+        ("Deployment", "/apis/apps/v1/deployments", "spec"),
+    ] {
+        let objects = json!(kube.objects(path).await?);
+        for object in items(&objects)
+            .filter(|object| names_any(&object[part].to_string().replace("\\n", " "), &gone))
+        {
+            let [namespace, name] = ["namespace", "name"].map(|key| text(&object["metadata"][key]));
+            // kubeadm writes these again.
+            if !["kubeadm-config", "cluster-info"].contains(&name) {
+                work.cx.warn(None, format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
+            }
+        }
+    }
+    Ok(())
+}

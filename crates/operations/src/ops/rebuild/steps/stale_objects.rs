@@ -1,0 +1,276 @@
+//! What the restored data says of the old machines: their nodes, static pods, attached volumes, and the way to the API servers.
+//!
+//! A node whose name comes back stays, with its labels, taints, pod CIDR and pods. To the cluster, its machine has rebooted.
+
+use super::old_addresses::warn_of_old_addresses;
+use super::{RebuildContext, text};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::node;
+use crate::facts::spec::ClusterSpec;
+use crate::ops::rebuild::set_contents::parse_mapping;
+use crate::steps::create::kubeadm_config::merge_over;
+use kopsrun_cluster::kube::{self, ConfigMap, KubeClient, Node};
+use kopsrun_journal::EventSink;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// In kube-system, with the name of the set. Written last, and no machine joins before: so what is there without it is old.
+const MARK: &str = "kopsrun-rebuild";
+/// Pause and limit. A kubelet tries again about once a minute.
+const MIRROR_POD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
+
+pub(super) fn step() -> StepDefinition<RebuildContext> {
+    StepDefinition::new("forget-old-machines", check, run)
+        .title("Remove the old machines from the data")
+        .sentence("delete nodes that don't come back, keep labels, taints and pod CIDRs of the others, give kube-proxy the API endpoint")
+}
+
+async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
+    let (kube, manifest) = (work.kube().await?, &work.contents.set.manifest);
+    let namespace = kube
+        .object("/api/v1/namespaces/kube-system")
+        .await?
+        .unwrap_or_default();
+    let expected = manifest
+        .cluster
+        .as_ref()
+        .and_then(|print| print.kube_system_uid.as_deref());
+    if expected.is_some_and(|uid| namespace["metadata"]["uid"] != uid) {
+        return Ok(StepCheck::Blocked(
+            StepFailure::new(format!(
+                "the API server on {} doesn't serve the data of {}",
+                work.init_host, manifest.set
+            ))
+            .hint("remove the flags for etcd's location from kubeadm_cluster_configuration, then reinstall the machines"),
+        ));
+    }
+    let mark = kube.config_map("kube-system", MARK).await?;
+    let origin = mark.and_then(|map| map.data?.remove("set"));
+    let done = "the data names only the new machines";
+    Ok(StepCheck::done_if(
+        origin.as_ref() == Some(&manifest.set),
+        done,
+    ))
+}
+
+async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
+    let kube = work.kube().await?;
+    let staying = reset_nodes(work, &kube).await?;
+    let endpoint = format!("https://{}", work.spec.endpoint.host_and_port());
+    let proxy = "/api/v1/namespaces/kube-system/configmaps/kube-proxy";
+    work.update_object(&kube, proxy, &|map| set_server(map, &endpoint))
+        .await?;
+    work.update_object(&kube, proxy, &|map| {
+        override_proxy(map, &work.spec.proxy_overrides);
+    })
+    .await?;
+    for pod in kube.pods().await? {
+        let Some(node) = kube::node_of(&pod) else {
+            continue;
+        };
+        let owner = kube::controller(&pod).unwrap_or_default();
+        // kubeadm finds the etcd members by their mirror pods.
+        let is_old_mirror = owner.0 == "Node" && node != work.init_host.to_lowercase();
+        // It may have started with the old endpoint already.
+        let is_proxy = owner.0 == "DaemonSet" && owner.1 == "kube-proxy";
+        if is_old_mirror || is_proxy || !staying.contains(node) {
+            kube.forget(&pod).await?;
+        }
+    }
+    let attachments = "/apis/storage.k8s.io/v1/volumeattachments";
+    for attachment in kube.objects(attachments).await?.unwrap_or_default() {
+        work.delete_object(&format!(
+            "{attachments}/{}",
+            text(&attachment["metadata"]["name"])
+        ))
+        .await?;
+    }
+    warn_of_old_addresses(work, &kube).await?;
+    wait_for_etcd_pod(work, &kube).await?;
+    write_mark(work, &kube).await
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum NodeFate {
+    Delete,
+    /// `takes_pods`: its host is a worker, so a control-plane taint goes.
+    Keep {
+        takes_pods: bool,
+    },
+}
+
+fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
+    let mut hosts = spec.hosts().into_iter();
+    match hosts.find(|host| host.to_lowercase() == node::name(node)) {
+        Some(host) if spec.is_plane(&host) || !node::is_plane(node) => NodeFate::Keep {
+            takes_pods: spec.workers.contains(&host),
+        },
+        _ => NodeFate::Delete,
+    }
+}
+
+/// Returns the names of the nodes that stay.
+async fn reset_nodes(
+    work: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<BTreeSet<String>, StepFailure> {
+    let mut staying = BTreeSet::from([work.init_host.to_lowercase()]);
+    for node in kube.nodes().await? {
+        let name = node::name(&node);
+        let NodeFate::Keep { takes_pods } = decide_fate(&work.spec, &node) else {
+            kube.delete_node(name).await?;
+            continue;
+        };
+        let path = format!("/api/v1/nodes/{name}");
+        let untaint = |node: &mut Json| {
+            if let Some(Json::Array(taints)) = node.pointer_mut("/spec/taints") {
+                taints.retain(|taint| !takes_pods || taint["key"] != PLANE_TAINT);
+            }
+        };
+        work.update_object(kube, &path, &untaint).await?;
+        // The kubelet of the first machine runs already, and reports for itself.
+        if staying.insert(name.to_owned()) {
+            work.update_object(kube, &format!("{path}/status"), &reset_status)
+                .await?;
+        }
+        let spec = node.spec.clone().unwrap_or_default();
+        if let Some(id) = spec.provider_id {
+            work.cx.warn(None, format!(
+                "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
+            ));
+        }
+        if spec.unschedulable == Some(true) {
+            work.cx.warn(
+                None,
+                format!(
+                    "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
+                ),
+            );
+        }
+    }
+    Ok(staying)
+}
+
+/// kubeadm refuses to join a machine under the name of a node that is Ready.
+fn reset_status(node: &mut Json) {
+    let Some(status) = node["status"].as_object_mut() else {
+        return;
+    };
+    for key in ["addresses", "images", "volumesAttached", "volumesInUse"] {
+        status.remove(key);
+    }
+    let conditions = status.get_mut("conditions").and_then(Json::as_array_mut);
+    for condition in conditions
+        .into_iter()
+        .flatten()
+        .filter(|one| one["type"] == "Ready")
+    {
+        condition["status"] = json!("Unknown");
+        condition["reason"] = json!("NodeStatusUnknown");
+        condition["message"] = json!("The cluster is being rebuilt.");
+    }
+}
+
+/// The new machines may not allow what kube-proxy did on the old ones.
+fn override_proxy(map: &mut Json, overrides: &Json) {
+    if let Some(Json::String(text)) = map.pointer_mut("/data/config.conf")
+        && let Ok(before) = parse_mapping(text.as_bytes(), "kube-proxy")
+    {
+        let mut settings = before.clone();
+        merge_over(&mut settings, overrides);
+        if settings != before {
+            *text = format!("{settings:#}");
+        }
+    }
+}
+
+fn set_server(map: &mut Json, endpoint: &str) {
+    let Some(Json::String(kubeconfig)) = map.pointer_mut("/data/kubeconfig.conf") else {
+        return;
+    };
+    let replace = |line: &str| match line.split_once("server:") {
+        Some((indent, _)) if indent.trim().is_empty() => format!("{indent}server: {endpoint}\n"),
+        _ => line.to_owned(),
+    };
+    *kubeconfig = kubeconfig.split_inclusive('\n').map(replace).collect();
+}
+
+/// Only its kubelet can replace the first machine's mirror pod, and a webhook may have held that up.
+async fn wait_for_etcd_pod(work: &RebuildContext, kube: &KubeClient) -> Result<(), StepFailure> {
+    let path = format!(
+        "/api/v1/namespaces/kube-system/pods/etcd-{}",
+        work.init_host.to_lowercase()
+    );
+    let url = format!("https://{}:", work.init_address()?);
+    let look = async || {
+        let pod = kube.object(&path).await?.unwrap_or_default();
+        let urls =
+            &pod["metadata"]["annotations"]["kubeadm.kubernetes.io/etcd.advertise-client-urls"];
+        Ok(text(urls)
+            .contains(&url)
+            .then_some(())
+            .ok_or_else(String::new))
+    };
+    let late = |_| {
+        StepFailure::new(format!(
+            "the kubelet on {} has not registered the etcd pod",
+            work.init_host
+        ))
+        .hint("check the log on the machine: journalctl -u kubelet")
+    };
+    work.cx
+        .wait()
+        .until("the etcd pod to register", MIRROR_POD, look, late)
+        .await
+}
+
+async fn write_mark(work: &RebuildContext, kube: &KubeClient) -> Result<(), StepFailure> {
+    // That of an earlier rebuild is in the data.
+    let earlier = kube.config_map("kube-system", MARK).await?;
+    let exists = earlier.is_some();
+    let mut map: ConfigMap = earlier.unwrap_or_default();
+    map.metadata.namespace = Some("kube-system".to_owned());
+    map.metadata.name = Some(MARK.to_owned());
+    map.data = Some([("set".to_owned(), work.contents.set.manifest.set.clone())].into());
+    match exists {
+        true => kube.replace_config_map(&map).await?,
+        false => kube.create_config_map(&map).await?,
+    };
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_stays_if_its_name_and_role_come_back() {
+        let spec = ClusterSpec::from_variables(&json!({})).expect("a spec");
+        let fate = |name: &str, label: &str| {
+            let node = json!({ "metadata": { "name": name, "labels": { label: "" } } });
+            decide_fate(&spec, &serde_json::from_value(node).expect("a node"))
+        };
+        assert_eq!(
+            fate("cp1", PLANE_TAINT),
+            NodeFate::Keep { takes_pods: false }
+        );
+        assert_eq!(
+            fate("cp2", PLANE_TAINT),
+            NodeFate::Keep { takes_pods: true }
+        );
+        assert_eq!(fate("w1", "zone"), NodeFate::Keep { takes_pods: true });
+        assert_eq!(fate("w1", PLANE_TAINT), NodeFate::Delete);
+        assert_eq!(fate("w2", "zone"), NodeFate::Delete);
+    }
+
+    #[test]
+    fn kube_proxy_gets_the_endpoint() {
+        let map = |server: &str| json!({ "data": { "kubeconfig.conf": format!("- cluster:\n    server: {server}\n  name: default\n") } });
+        let mut changed = map("https://10.0.0.1:6443");
+        set_server(&mut changed, "https://api:443");
+        assert_eq!(changed, map("https://api:443"));
+    }
+}

@@ -1,0 +1,162 @@
+//! Admission webhooks are in the data before their pods can run. One that fails closed would keep out the nodes that it needs.
+//!
+//! So each gets a match condition for the duration of the rebuild. Workloads are not exempt: none starts without its sidecar or past a policy.
+
+use super::{RebuildContext, text};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::ops::rebuild::configuration::items;
+use crate::wording::count_of;
+use kopsrun_cluster::kube::KubeClient;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+
+const CONDITION: &str = "kopsrun.io/rebuild";
+
+pub(super) fn exempt_step() -> StepDefinition<RebuildContext> {
+    StepDefinition::new("exempt-from-webhooks", check_exempt, add_conditions)
+        .title("Exempt the rebuild from admission webhooks")
+        .sentence("until the end, webhooks skip administrators, nodes and system namespaces; other pods wait for their webhooks")
+}
+
+pub(super) fn enforce_step() -> StepDefinition<RebuildContext> {
+    StepDefinition::new("enforce-webhooks", check_enforced, remove_conditions)
+        .title("Enforce admission webhooks again")
+        .sentence("remove the exemptions")
+}
+
+/// Each with its path.
+async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, StepFailure> {
+    let mut all = Vec::new();
+    for kind in ["mutating", "validating"] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        for object in kube.objects(&path).await?.unwrap_or_default() {
+            all.push((
+                format!("{path}/{}", text(&object["metadata"]["name"])),
+                object,
+            ));
+        }
+    }
+    Ok(all)
+}
+
+/// Of all webhooks, and of those with the condition.
+async fn count_webhooks(work: &RebuildContext) -> Result<(usize, usize), StepFailure> {
+    let all = list_configurations(&work.kube().await?).await?;
+    let webhooks = || {
+        all.iter()
+            .flat_map(|(_, object)| items(&object["webhooks"]))
+    };
+    let is_exempt =
+        |webhook: &&Json| items(&webhook["matchConditions"]).any(|one| one["name"] == CONDITION);
+    Ok((webhooks().count(), webhooks().filter(is_exempt).count()))
+}
+
+async fn check_exempt(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
+    let (all, exempt) = count_webhooks(work).await?;
+    Ok(StepCheck::done_if(exempt == all, count_of(all, "webhook")))
+}
+
+async fn check_enforced(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
+    let (all, exempt) = count_webhooks(work).await?;
+    Ok(StepCheck::done_if(exempt == 0, count_of(all, "webhook")))
+}
+
+async fn add_conditions(work: &RebuildContext) -> Result<(), StepFailure> {
+    let kube = work.kube().await?;
+    let all = list_configurations(&kube).await?;
+    let daemon_sets = kube
+        .objects("/apis/apps/v1/daemonsets")
+        .await?
+        .unwrap_or_default();
+    let webhooks = all
+        .iter()
+        .flat_map(|(_, object)| items(&object["webhooks"]));
+    let expression = build_expression(&system_namespaces(webhooks, &daemon_sets));
+    for (path, _) in &all {
+        work.update_object(&kube, path, &|object| {
+            set_condition(object, Some(&expression));
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn remove_conditions(work: &RebuildContext) -> Result<(), StepFailure> {
+    let kube = work.kube().await?;
+    for (path, _) in list_configurations(&kube).await? {
+        work.update_object(&kube, &path, &|object| set_condition(object, None))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Kubernetes' own, those of the webhooks' pods, and those that may have the network add-on.
+fn system_namespaces<'a>(
+    webhooks: impl Iterator<Item = &'a Json>,
+    daemon_sets: &'a [Json],
+) -> BTreeSet<&'a str> {
+    let of_webhooks = webhooks.map(|webhook| &webhook["clientConfig"]["service"]["namespace"]);
+    let of_network = (daemon_sets.iter())
+        .filter(|set| set["spec"]["template"]["spec"]["hostNetwork"] == true)
+        .map(|set| &set["metadata"]["namespace"]);
+    let found = of_webhooks.chain(of_network).filter_map(Json::as_str);
+    found
+        .chain(["kube-system", "kube-public", "kube-node-lease"])
+        .collect()
+}
+
+/// In CEL. True: the webhook is asked. Controllers are accounts of kube-system, so the pods that they create are told apart.
+fn build_expression(namespaces: &BTreeSet<&str>) -> String {
+    let namespaces = json!(namespaces);
+    format!(
+        "!(has(request.namespace) && request.namespace in {namespaces} \
+         || request.userInfo.groups.exists(g, g in ['system:masters', 'kubeadm:cluster-admins', 'system:nodes', 'system:bootstrappers']) \
+         || request.userInfo.username in ['system:kube-controller-manager', 'system:kube-scheduler'] \
+         || {namespaces}.exists(n, request.userInfo.username.startsWith('system:serviceaccount:' + n + ':')) \
+         && (!has(request.namespace) || request.namespace == '' || request.operation == 'DELETE' \
+         || has(request.subResource) && request.subResource == 'status' \
+         || request.resource.resource in ['endpoints', 'endpointslices', 'events', 'leases']))"
+    )
+}
+
+fn set_condition(configuration: &mut Json, expression: Option<&str>) {
+    let webhooks = configuration
+        .get_mut("webhooks")
+        .and_then(Json::as_array_mut);
+    for webhook in webhooks.into_iter().flatten() {
+        let before = Vec::from_iter(items(&webhook["matchConditions"]).cloned());
+        let mut conditions = before.clone();
+        conditions.retain(|condition| condition["name"] != CONDITION);
+        conditions.extend(expression.map(|text| json!({ "name": CONDITION, "expression": text })));
+        if conditions != before {
+            webhook["matchConditions"] = conditions.into();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_operators_conditions_outlive_the_exemption() {
+        let before = json!({ "webhooks": [{ "matchConditions": [{ "name": "own", "expression": "true" }] }] });
+        let mut object = before.clone();
+        for _ in 0..2 {
+            set_condition(&mut object, Some("false"));
+            assert_eq!(items(&object["webhooks"][0]["matchConditions"]).count(), 2);
+        }
+        set_condition(&mut object, None);
+        assert_eq!(object, before);
+    }
+
+    #[test]
+    fn only_webhooks_and_host_networks_make_a_system_namespace() {
+        let webhook = json!({ "clientConfig": { "service": { "namespace": "policy" } } });
+        let set = |namespace: &str, host: bool| json!({ "metadata": { "namespace": namespace }, "spec": { "template": { "spec": { "hostNetwork": host } } } });
+        let sets = [set("cni", true), set("shop", false)];
+        let found = system_namespaces([&webhook].into_iter(), &sets);
+        assert!(found.contains("policy") && found.contains("cni") && !found.contains("shop"));
+    }
+}

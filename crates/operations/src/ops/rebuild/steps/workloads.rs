@@ -1,0 +1,161 @@
+//! The pods start again. One that doesn't is reported: it may need a volume, or a machine that is gone.
+
+use super::{RebuildContext, text};
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::ops::rebuild::configuration::items;
+use crate::ops::rebuild::differences;
+use crate::tools::backup::record;
+use crate::wording::count_of;
+use jiff::Timestamp;
+use kopsrun_journal::EventSink;
+use serde_json::Value as Json;
+use std::time::Duration;
+
+const ID: &str = "workloads";
+const PAUSE: Duration = Duration::from_secs(2);
+const NAMED_AT_MOST: usize = 10;
+
+pub(super) fn step() -> StepDefinition<RebuildContext> {
+    StepDefinition::once(ID, run)
+        .title("Wait for the workloads")
+        .sentence("wait until the pods are Ready on the new machines; report those that are not, and images that differ")
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct WorkloadProgress {
+    ready: usize,
+    starting: Vec<String>,
+    /// No waiting helps these.
+    unschedulable: Vec<String>,
+}
+
+fn full_name(object: &Json) -> String {
+    let metadata = &object["metadata"];
+    format!(
+        "{}/{}",
+        text(&metadata["namespace"]),
+        text(&metadata["name"])
+    )
+}
+
+/// The data says Ready of pods that ran on the old machines: only containers that started after the backup count.
+fn measure_progress(pods: &[Json], owners: &[Json], taken: Timestamp) -> WorkloadProgress {
+    let mut progress = WorkloadProgress::default();
+    for pod in pods {
+        let status = &pod["status"];
+        let has_ended = ["Succeeded", "Failed"].contains(&text(&status["phase"]));
+        if has_ended || !pod["metadata"]["deletionTimestamp"].is_null() {
+            continue;
+        }
+        let conditions = || items(&status["conditions"]);
+        let is_new = items(&status["containerStatuses"]).all(|container| {
+            let started = text(&container["state"]["running"]["startedAt"]).parse::<Timestamp>();
+            started.is_ok_and(|started| started > taken)
+        });
+        if is_new && conditions().any(|one| one["type"] == "Ready" && one["status"] == "True") {
+            progress.ready += 1;
+        } else if conditions().any(|one| one["reason"] == "Unschedulable") {
+            progress.unschedulable.push(full_name(pod));
+        } else {
+            progress.starting.push(full_name(pod));
+        }
+    }
+    // Pods that a webhook has kept out so far don't exist yet.
+    for set in owners {
+        if set["status"]["replicas"].as_u64().unwrap_or(0)
+            < set["spec"]["replicas"].as_u64().unwrap_or(0)
+        {
+            progress
+                .starting
+                .push(format!("missing pods of {}", full_name(set)));
+        }
+    }
+    progress
+}
+
+async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
+    let (kube, mut wait) = (work.kube().await?, work.cx.wait().begin("pods"));
+    let progress = loop {
+        let pods = kube.objects("/api/v1/pods").await?.unwrap_or_default();
+        let mut owners = kube
+            .objects("/apis/apps/v1/replicasets")
+            .await?
+            .unwrap_or_default();
+        owners.extend(
+            kube.objects("/apis/apps/v1/statefulsets")
+                .await?
+                .unwrap_or_default(),
+        );
+        let progress = measure_progress(&pods, &owners, work.contents.set.manifest.taken);
+        if progress.starting.is_empty() || wait.elapsed() > work.workload_timeout {
+            break progress;
+        }
+        let reason = format!(
+            "{} Ready, not yet: {}",
+            count_of(progress.ready, "pod"),
+            list_some(&progress.starting)
+        );
+        wait.pause(PAUSE, &reason).await?;
+    };
+    for (pods, state) in [
+        (&progress.starting, "not Ready yet"),
+        (&progress.unschedulable, "no node has room or fits"),
+    ] {
+        if !pods.is_empty() {
+            work.cx.warn(None, format!("{state}: {}", list_some(pods)));
+        }
+    }
+    for difference in
+        differences::compare_images(&work.contents.images, &record::read_images(&kube).await?)
+    {
+        work.cx.warn(None, difference);
+    }
+    let ready = format!("{} Ready", count_of(progress.ready, "pod"));
+    let summary = match progress.starting.len() + progress.unschedulable.len() {
+        0 => ready,
+        others => format!("{ready}, {others} NOT Ready"),
+    };
+    Ok(work.workloads.get_or_init(|| summary).clone())
+}
+
+fn list_some(names: &[String]) -> String {
+    match names.split_at_checked(NAMED_AT_MOST) {
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", first.join(", "), rest.len())
+        }
+        _ => names.join(", "),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_pod_that_was_ready_before_the_backup_is_not_ready_now() {
+        let pod = |name: &str, started: &str| {
+            json!({
+                "metadata": { "namespace": "shop", "name": name },
+                "status": {
+                    "conditions": [{ "type": "Ready", "status": "True" }],
+                    "containerStatuses": [{ "state": { "running": { "startedAt": started } } }],
+                },
+            })
+        };
+        let pods = [
+            pod("old", "2026-01-01T00:00:00Z"),
+            pod("new", "2026-01-03T00:00:00Z"),
+            json!({ "status": { "phase": "Succeeded" } }),
+        ];
+        let set = json!({ "metadata": { "namespace": "shop", "name": "web" }, "spec": { "replicas": 1 } });
+        let found = measure_progress(
+            &pods,
+            &[set],
+            "2026-01-02T00:00:00Z".parse().expect("a time"),
+        );
+        assert_eq!(found.ready, 1);
+        assert_eq!(found.starting, ["shop/old", "missing pods of shop/web"]);
+    }
+}

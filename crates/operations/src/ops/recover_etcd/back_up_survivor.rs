@@ -1,0 +1,270 @@
+//! From the data of a stopped member to a proven set.
+
+use super::RecoverOptions;
+use super::select_survivor::{SurvivingData, read_log};
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::etcd::etcd_service::read_instances;
+use crate::tools::backup::{self, CreateBackupOptions, drill};
+use crate::wording::count_of;
+use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
+use kopsrun_backup::snapshot::{FILE, check};
+use kopsrun_backup::{SnapshotSource, UnpackDirectory};
+use kopsrun_cluster::RemoteHostError;
+use kopsrun_cluster::etcd::temporary_etcd::{
+    EtcdVersion, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
+};
+use kopsrun_cluster::etcd::wal;
+use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::{FileName, HostPath, JoinName};
+use serde_json::json;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+/// How long etcd may take to end.
+const ENDING: Duration = Duration::from_secs(180);
+const PAUSE: Duration = Duration::from_millis(500);
+const STEP_FILE: &str = "restore-etcd.yml";
+
+/// The name of the set.
+pub(super) async fn rescue(
+    cx: &RunContext,
+    options: &RecoverOptions,
+    survivor: &SurvivingData,
+) -> Result<String, StepFailure> {
+    let name = &survivor.host.remote.name;
+    let version = survivor.host.version.ok_or_else(|| {
+        StepFailure::new(format!("the etcd version of the data on {name} is unknown")).hint(
+            "start etcd on that host, or reinstall the etcd binary, then run this command again",
+        )
+    })?;
+    let wanted = drill::DrillPrograms {
+        image: None,
+        release: None,
+        configured: options.programs.clone(),
+        path: options.path.clone(),
+    };
+    // Before it is stopped: a static pod takes its programs with it.
+    let place = drill::place(&cx.site, version, &wanted, Some(&survivor.host.remote), cx).await?;
+    run_playbook_tag(cx, survivor, "stop").await?;
+    let mut wait = cx
+        .wait()
+        .uninterruptible()
+        .begin(&format!("etcd on {name} to stop"));
+    while let instances = read_instances(&survivor.host.remote).await?
+        && instances.may_run()
+    {
+        if wait.elapsed() > ENDING {
+            return Err(StepFailure::new(format!(
+                "etcd is still running on {name} {} s after it was stopped",
+                ENDING.as_secs()
+            ))
+            .hint(survivor.host.service.advice()));
+        }
+        crate::steps::supervise::stop_disabled_pods(&survivor.host.remote, &instances.machine)
+            .await?;
+        wait.pause(PAUSE, "").await?;
+    }
+    drop(wait);
+    let scratch = UnpackDirectory::new(&cx.site.backups)?;
+    let failed = |error: &dyn std::fmt::Display| {
+        StepFailure::new(format!(
+            "etcd doesn't start from the data on {name}: {error}"
+        ))
+        .hint(
+            "use another host's data (--from HOST), or restore a backup: kopsrun restore etcd SET",
+        )
+    };
+    let ending = read_log(&survivor.host, wal::commit_all).await?;
+    let mut etcd = match place {
+        TemporaryEtcdHost::Here(programs) => {
+            copy(survivor, scratch.path()).await?;
+            let etcd = TemporaryEtcd::start_from_data_dir(&programs, scratch.path(), ending).await;
+            TrialResult::Here(Box::new(etcd.map_err(|error| failed(&error))?))
+        }
+        TemporaryEtcdHost::Node(mut node) => {
+            match node
+                .start_from_data_dir(
+                    &survivor.host.data_dir,
+                    &survivor.host.service.wal_dir(),
+                    ending,
+                )
+                .await
+            {
+                Ok(()) => TrialResult::Node(Box::new(node)),
+                Err(error) => {
+                    node.stop().await;
+                    return Err(failed(&error));
+                }
+            }
+        }
+    };
+    let path = scratch.path().join(FILE);
+    let taken = etcd.snapshot(&path).await;
+    let told = match taken {
+        Ok(()) => describe(survivor, &mut etcd, &path, version).await,
+        Err(error) => Err(failed(&error)),
+    };
+    etcd.stop().await;
+    let told = told?;
+    cx.inform(
+        None,
+        format!(
+            "the data on {name} has {} at revision {}",
+            count_of(told.summary.keys, "key"),
+            told.summary.revision
+        ),
+    );
+    let create = CreateBackupOptions {
+        hosts: survivor.hosts.clone(),
+        more: Vec::new(),
+        seal: backup::safety_set::choose_encryption(&cx.site, cx)?,
+    };
+    let origin = SnapshotSource::File {
+        path: &path,
+        told: Box::new(told),
+    };
+    let set = backup::take_set(&cx.site, &create, origin, None, cx).await?;
+    drill::drill(&cx.site, &set, &wanted, cx).await?;
+    Ok(set.manifest.set)
+}
+
+/// Start what was stopped.
+pub(super) async fn start_again(
+    cx: &RunContext,
+    survivor: &SurvivingData,
+) -> Result<String, StepFailure> {
+    let name = &survivor.host.remote.name;
+    run_playbook_tag(cx, survivor, "start").await?;
+    run_playbook_tag(cx, survivor, "control-plane").await?;
+    Ok(format!("etcd on {name} was started again"))
+}
+
+async fn run_playbook_tag(
+    cx: &RunContext,
+    survivor: &SurvivingData,
+    part: &str,
+) -> Result<(), StepFailure> {
+    let parts = cx.step_file(STEP_FILE);
+    let host = &survivor.host;
+    parts
+        .run(&host.remote.name, part, host.service.vars())
+        .await
+}
+
+/// The member's directory below `dir/data`, which nobody else can read.
+async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
+    let remote = &survivor.host.remote;
+    let io = |error: std::io::Error| {
+        StepFailure::new(format!(
+            "the etcd data on {} can't be copied: {error}",
+            remote.name
+        ))
+    };
+    let tar = dir.join("data.tar");
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&tar)
+        .map_err(io)?;
+    let mut file = tokio::fs::File::from_std(file);
+    let below = format!("{}/member", survivor.host.data_dir);
+    let wal = survivor.host.service.own_wal_dir().map(str::to_owned);
+    let paths: Vec<&String> = [&below].into_iter().chain(&wal).collect();
+    let task = remote.task("_archive", json!({ "paths": paths }));
+    let outcome = remote
+        .link
+        .fetch(task, &mut file)
+        .await
+        .map_err(RemoteHostError::from)?;
+    if outcome.failed {
+        return Err(remote.module_error("_archive", &outcome).into());
+    }
+    file.sync_all().await.map_err(io)?;
+    let (tar, data) = (tar, dir.join("data"));
+    let prefix = below.trim_start_matches('/').to_owned();
+    let unpack = move || -> std::io::Result<()> {
+        std::fs::create_dir(&data)?;
+        let mut archive = tar::Archive::new(std::fs::File::open(&tar)?);
+        for entry in archive.entries()? {
+            let mut entry = entry?;
+            let path = entry.path()?.into_owned();
+            let in_wal = wal
+                .as_ref()
+                .and_then(|wal| path.strip_prefix(wal.trim_start_matches('/')).ok());
+            let (base, rest) = match (in_wal, path.strip_prefix(&prefix)) {
+                (Some(rest), _) => (data.join("member/wal"), rest),
+                // A log that was left at the usual place is not the member's.
+                (None, Ok(rest)) if wal.is_none() || !rest.starts_with("wal") => {
+                    (data.join("member"), rest)
+                }
+                _ => continue,
+            };
+            if HostPath::new(&format!("/{}", path.display())).is_none() {
+                return Err(std::io::Error::other(format!(
+                    "the archive has an unsafe path: {path:?}"
+                )));
+            }
+            let kind = entry.header().entry_type();
+            let to = rest
+                .iter()
+                .fold(base, |dir, name| dir.entry(name.display()));
+            if kind.is_dir() {
+                std::fs::create_dir_all(&to)?;
+            } else if kind.is_file() {
+                if let Some(dir) = to.parent() {
+                    std::fs::create_dir_all(dir)?;
+                }
+                let mut file = std::fs::OpenOptions::new()
+                    .write(true)
+                    .create_new(true)
+                    .mode(0o600)
+                    .open(&to)?;
+                std::io::copy(&mut entry, &mut file)?;
+            }
+        }
+        std::fs::remove_file(&tar)
+    };
+    tokio::task::spawn_blocking(unpack)
+        .await
+        .map_err(|error| StepFailure::new(error.to_string()))?
+        .map_err(io)
+}
+
+/// What the manifest of the set will say of the snapshot.
+async fn describe(
+    survivor: &SurvivingData,
+    etcd: &mut TrialResult,
+    path: &Path,
+    version: EtcdVersion,
+) -> Result<SnapshotManifest, StepFailure> {
+    let file = path.to_owned();
+    let checked = tokio::task::spawn_blocking(move || check(&file))
+        .await
+        .map_err(|error| StepFailure::new(error.to_string()))?
+        .map_err(|why| {
+            StepFailure::new(format!("the snapshot of the copied data is damaged: {why}"))
+        })?;
+    let hash = etcd.hash_kv(checked.summary.revision).await.ok();
+    Ok(SnapshotManifest {
+        file: FileName::made_of(FILE),
+        size: checked.size,
+        sha256: checked.sha256,
+        cluster_id: format!("{:x}", survivor.identity.cluster),
+        member_id: format!("{:x}", survivor.identity.member),
+        member: survivor.host.machine.place.member.clone(),
+        etcd_version: version.to_string(),
+        revision_before: checked.summary.revision,
+        raft_index: survivor.position.index,
+        without_majority: true,
+        comparison: None,
+        hash_kv: hash.map(|(hash, compact_revision)| HashKv {
+            revision: checked.summary.revision,
+            compact_revision,
+            hash,
+        }),
+        summary: checked.summary,
+        members: survivor.members.clone(),
+    })
+}

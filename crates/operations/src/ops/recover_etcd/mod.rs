@@ -1,0 +1,228 @@
+//! Bring back an etcd that has lost its quorum from the data of a member that survived.
+//!
+//! The member whose log goes furthest is stopped, its data are copied here, and a throwaway etcd makes a cluster of its own
+//! of the copy. What it serves becomes a backup set, proven like any other; from there on it is a restore of that set. So
+//! nothing on the hosts has changed before there is a set that holds everything that was left.
+
+mod back_up_survivor;
+pub(crate) mod select_survivor;
+
+use crate::engine::groups::GROUP;
+use crate::engine::intents;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{
+    Operation, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
+};
+use crate::ops::driver;
+use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreFindings, RestoreOverrides};
+use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = intents::RECOVER_ETCD;
+/// The file of a run that names the set that was made.
+const RESCUED: &str = "rescued.json";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoverOptions {
+    /// Hosts and members that are off for certain.
+    pub fenced: Vec<String>,
+    /// Take the data of this host instead of those that go furthest.
+    pub from: Option<String>,
+    /// Directory of the controller with etcd and etcdutl or etcdctl.
+    pub programs: Option<PathBuf>,
+    /// Where etcd is looked for beside that.
+    pub path: Vec<PathBuf>,
+}
+
+pub(crate) enum RecoverFindings {
+    /// The data are still only on the survivor's disk.
+    Survivor(Arc<RescueStep>, Vec<String>),
+    /// An earlier try has made a set of them, so only its restore is left.
+    Rescued(RestoreEtcdOptions, RestoreFindings),
+}
+
+impl RecoverOptions {
+    fn restore_options(&self, set: String) -> RestoreEtcdOptions {
+        RestoreEtcdOptions {
+            set,
+            overrides: RestoreOverrides {
+                fenced: self.fenced.clone(),
+                ..RestoreOverrides::default()
+            },
+            programs: self.programs.clone(),
+            path: self.path.clone(),
+        }
+    }
+}
+
+impl Operation for RecoverOptions {
+    type Facts = RecoverFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        if let Some(set) = made_before(cx, self).await? {
+            let restore = self.restore_options(set);
+            let findings = restore.observe(cx).await?;
+            return Ok(RecoverFindings::Rescued(restore, findings));
+        }
+        let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self).await?;
+        // Nothing is stopped for a set that couldn't be restored, and the one question covers the restore too.
+        let (restore, data) = (
+            self.restore_options(String::new()),
+            (survivor.host.version, survivor.size),
+        );
+        notes.extend(restore_etcd::preview_restore(cx, &restore, data).await?);
+        let rescue = RescueStep {
+            cx: cx.clone(),
+            options: self.clone(),
+            survivor,
+        };
+        Ok(RecoverFindings::Survivor(Arc::new(rescue), notes))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        match facts {
+            RecoverFindings::Rescued(restore, findings) => restore.plan(findings),
+            RecoverFindings::Survivor(rescue, notes) => Ok(OperationPlan::new(
+                format!(
+                    "Recover etcd from the data on {}",
+                    rescue.survivor.host.remote.name
+                ),
+                PlanPart::new(notes.clone(), vec![rescue.step()]),
+            )),
+        }
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        if let RecoverFindings::Rescued(restore, findings) = facts {
+            return restore.report(cx, findings, ended).await;
+        }
+        if !ended.is_done() {
+            return Ok(ended.into_report(cx, OperationReport::done(""), "no data was changed"));
+        }
+        let rescued = read(&cx.run.dir().join(RESCUED)).ok_or_else(|| {
+            StepFailure::new("the run record doesn't have the name of the new backup set")
+        })?;
+        let restore = self.restore_options(rescued.set);
+        // The restore was shown and confirmed with the rescue.
+        let mut cx = cx.clone();
+        cx.mode.yes = true;
+        let ended = driver::execute_locked(&restore, &cx).await;
+        // The refusal may name an option that only `restore etcd` has.
+        ended.map_err(|stop| stop.hint_refusal(|| Some(format!(
+    "the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {}",
+    restore.set
+))))
+    }
+}
+
+/// The name of the set that an earlier try has made, when it still holds all that is left.
+async fn made_before(
+    cx: &RunContext,
+    options: &RecoverOptions,
+) -> Result<Option<String>, StepFailure> {
+    let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
+    let Some(rescued) = find_earlier_rescue(cx).filter(wanted) else {
+        return Ok(None);
+    };
+    if !select_survivor::is_all(cx, &rescued).await? {
+        return Ok(None);
+    }
+    if !cx.mode.plan_only {
+        // Also the next try finds it.
+        note_rescued_set(&cx.run, &rescued)?;
+    }
+    Ok(Some(rescued.set))
+}
+
+/// Written down when the set is on the disk and proven.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct RescuedSet {
+    set: String,
+    /// Whose data they were, of which cluster, and how far their log went.
+    host: String,
+    #[serde(with = "kopsrun_cluster::etcd::hex_id")]
+    cluster: u64,
+    index: u64,
+}
+
+fn read(path: &std::path::Path) -> Option<RescuedSet> {
+    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+}
+
+fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepFailure> {
+    let text = serde_json::to_vec(rescued).unwrap_or_default();
+    run.write_file(RESCUED, &text)
+        .map_err(|error| StepFailure::new(error.to_string()))
+}
+
+/// What the newest try has rescued, unless it came to its end: what is lost after that is another matter.
+fn find_earlier_rescue(cx: &RunContext) -> Option<RescuedSet> {
+    let tries = cx
+        .list_tries(&[COMMAND])
+        .filter(|run| !run.meta.only_plans());
+    tries
+        .take_while(|run| run.meta.id == cx.run.id() || run.state != RunState::Ended(RunEnd::Done))
+        .find_map(|run| cx.read_intent(&run, RESCUED))
+}
+
+pub(crate) struct RescueStep {
+    cx: RunContext,
+    options: RecoverOptions,
+    survivor: select_survivor::SurvivingData,
+}
+
+impl RescueStep {
+    fn to_rescued_set(&self, set: String) -> RescuedSet {
+        RescuedSet {
+            set,
+            host: self.survivor.host.remote.name.clone(),
+            cluster: self.survivor.identity.cluster,
+            index: self.survivor.position.index,
+        }
+    }
+
+    fn step(self: &Arc<Self>) -> SharedStep {
+        let host = &self.survivor.host.remote.name;
+        StepDefinition::new("rescue", Self::check, Self::run)
+            .title(format!("Back up {host}, then restore all etcd members"))
+            .sentence(format!(
+                "stop etcd on {host} and create a verified backup set from its data; then restore that set on all hosts of the group '{GROUP}'"
+            ))
+            .undo(Self::undo)
+            .bind_context(self)
+    }
+
+    fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
+        // A run that is gone on with may have made one of other data before.
+        let made = read(&self.cx.run.dir().join(RESCUED));
+        let made = made.filter(|made| *made == self.to_rescued_set(made.set.clone()));
+        std::future::ready(Ok(match made {
+            Some(made) => StepCheck::Done(format!("{} is VERIFIED", made.set)),
+            None => StepCheck::Needed,
+        }))
+    }
+
+    async fn run(&self) -> Result<(), StepFailure> {
+        let set = back_up_survivor::rescue(&self.cx, &self.options, &self.survivor).await?;
+        note_rescued_set(&self.cx.run, &self.to_rescued_set(set))
+    }
+
+    async fn undo(&self) -> Result<String, StepFailure> {
+        back_up_survivor::start_again(&self.cx, &self.survivor).await
+    }
+}

@@ -1,0 +1,353 @@
+//! Which member's data go furthest, and whether recovering from them is the right thing. Nothing is changed here.
+
+use super::{RecoverOptions, RescuedSet};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
+use crate::engine::{groups, host_files};
+use crate::facts::cluster_identity;
+use crate::facts::etcd::detect_quorum::majority;
+use crate::facts::etcd::member_host::{self, RestoreHost};
+use crate::facts::etcd::stored_data::{self, KnownMembers};
+use crate::facts::etcd::{self, status};
+use crate::ops::restore_etcd::collect_facts;
+use jiff::Timestamp;
+use kopsrun_backup::manifest::MemberThen;
+use kopsrun_backup::{KnownCluster, KnownClusters, snapshot};
+use kopsrun_cluster::etcd::quorum::quorum;
+use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
+use kopsrun_cluster::{ObservedMember, quote};
+use std::collections::BTreeMap;
+
+/// A host with data of the cluster.
+pub(super) struct SurvivingData {
+    pub(super) host: RestoreHost,
+    pub(super) identity: WalIdentity,
+    pub(super) position: WalPosition,
+    /// Bytes of its database.
+    pub(super) size: u64,
+    /// Everybody that the cluster had, as far as it is known.
+    pub(super) members: Vec<MemberThen>,
+    /// Hosts of the group that can be entered and aren't empty.
+    pub(super) hosts: Vec<String>,
+}
+
+pub(super) async fn select_survivor(
+    site: &ClusterSite,
+    options: &RecoverOptions,
+) -> Result<(SurvivingData, Vec<String>), StepFailure> {
+    let group = groups::list_group(site)?;
+    let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;
+    let mut unreachable = unreachable.iter();
+    if let Some((name, why)) = unreachable.find(|(name, _)| !options.fenced.contains(name)) {
+        return Err(StepFailure::new(format!(
+            "{name} is unreachable, and its etcd may still be running: {why}"
+        ))
+        .hint("it may have newer data than the other members")
+        .hint(format!(
+            "bring it back, or confirm that it is lost or powered off: --fenced {name}"
+        )));
+    }
+    let roll = majority(site, &remotes).await?;
+    if let Some(quorum) = roll.quorum {
+        return Err(StepFailure::new(format!(
+            "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
+            quorum.healthy, quorum.voters
+        ))
+        .hint("to repair failed members instead: kopsrun recover"));
+    }
+    let mut found = Vec::new();
+    for remote in &remotes {
+        if let Some((host, identity)) = stored_data::member_with_data(remote).await? {
+            host.service.check_restart(&remote.name)?;
+            let position = position(&host).await?;
+            found.push((host, identity, position));
+        }
+    }
+    let mut notes: Vec<String> = found
+        .iter()
+        .map(|(host, _, at)| {
+            format!(
+                "{}: raft log ends at entry {} (term {}), known to be committed up to entry {}",
+                host.remote.name, at.index, at.term, at.commit
+            )
+        })
+        .collect();
+    let mut all: Vec<(String, WalIdentity, WalPosition)> = found
+        .iter()
+        .map(|(host, identity, at)| (host.remote.name.clone(), *identity, *at))
+        .collect();
+    let mut index = furthest(&all, options.from.as_deref())?;
+    let best = &found[index].0;
+    // The copy of a database that is in use may be torn, and etcd itself may be able to start from a damaged one.
+    let mut stored = stored_data::database(site, best).await?.ok();
+    let known = KnownMembers::new(site, &roll.members, Some(best).zip(stored.as_ref()));
+    let member = all[index].1.member;
+    let is_removed = stored
+        .as_ref()
+        .is_some_and(|stored| stored.removed.contains(&member));
+    if is_removed || known.is_learner(member) {
+        let (host, ..) = all.remove(index);
+        let kind = if is_removed {
+            "removed member"
+        } else {
+            "learner"
+        };
+        let why = format!("{host} is a {kind}, and etcd can't be recovered from a {kind}'s data");
+        if options.from.is_some() || all.is_empty() {
+            return Err(StepFailure::new(why)
+                .hint("recover from a voter's data or from a backup: kopsrun recover"));
+        }
+        notes.push(why);
+        found.remove(index);
+        index = furthest(&all, None)?;
+        stored = stored_data::database(site, &found[index].0).await?.ok();
+    }
+    let disks = all.iter().map(|(_, identity, _)| *identity);
+    if options.from.is_none() && known.count_voters(disks) >= quorum(known.voters()) {
+        let names: Vec<&str> = all.iter().map(|(host, ..)| host.as_str()).collect();
+        return Err(StepFailure::new(format!(
+            "enough members for quorum still have their data ({}): starting them together loses nothing",
+            names.join(", ")
+        ))
+        .hint("start them: kopsrun recover")
+        .hint(format!(
+            "if that fails, recover from the member with the newest log: --from {}",
+            all[index].0
+        )));
+    }
+    let members = members(&roll.members, &found);
+    let known: Vec<String> = group
+        .iter()
+        .flat_map(|host| collect_facts::addresses(site, host))
+        .collect();
+    let own: Vec<String> = found
+        .iter()
+        .flat_map(|(host, ..)| host.settings.peer_urls())
+        .collect();
+    let stranger = members.iter().find(|member| {
+        let here = |url: &String| own.contains(url) || collect_facts::is_at(url, &known);
+        !member.peer_urls.iter().any(here) && !options.fenced.contains(&member.name)
+    });
+    if let Some(member) = stranger {
+        return Err(StepFailure::new(format!(
+            "etcd member {} is on no host of the inventory, and may still be running",
+            member.name
+        ))
+        .hint(format!(
+            "add its host to the group 'etcd', or confirm that it is powered off: --fenced {}",
+            member.name
+        )));
+    }
+    let (host, identity, position) = found.swap_remove(index);
+    notes.push(format!(
+        "everything in the raft log of {} will be treated as committed. Writes that only other members had will be lost",
+        host.remote.name
+    ));
+    let seen = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
+    notes.extend(stored.map(|stored| describe_loss(stored.revision, seen.as_ref())));
+    let mut hosts = Vec::new();
+    for remote in remotes {
+        if !stored_data::is_empty(&remote).await {
+            hosts.push(remote.name);
+        }
+    }
+    let survivor = SurvivingData {
+        size: size(&host).await?,
+        host,
+        identity,
+        position,
+        members,
+        hosts,
+    };
+    Ok((survivor, notes))
+}
+
+/// In numbers, as far as this controller knows them. The log may hold a moment more than the database, hence "up to".
+fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
+    let Some(seen) = seen else {
+        return format!(
+            "the surviving data is at revision {revision}; this controller doesn't know the cluster's last revision"
+        );
+    };
+    let minutes = Timestamp::now().duration_since(seen.at).as_mins();
+    match seen.revision - revision {
+        lost @ 1.. => format!(
+            "LOST: up to {}, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
+            crate::wording::count_of(lost, "change"),
+            seen.revision
+        ),
+        _ => format!(
+            "the surviving data is at revision {revision} and has everything that this controller saw {minutes} min ago (revision {})",
+            seen.revision
+        ),
+    }
+}
+
+/// What was rescued before is still all that there is: the data of that host haven't gone further since, as they would in a
+/// cluster that came back by other means.
+pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool, StepFailure> {
+    let remote = cx.site.host(&rescued.host).await?;
+    Ok(match stored_data::member_with_data(&remote).await? {
+        Some((host, identity)) if identity.cluster == rescued.cluster => {
+            position(&host).await?.index <= rescued.index
+        }
+        // Those of the cluster that was made of the set: once it was verified, others may write to it. While it serves, what
+        // is left to do is done; when it is lost in its turn, its own data count.
+        Some((_, identity)) => {
+            let id = format!("{:x}", identity.cluster);
+            let mut known = KnownClusters::read(&cx.site.backups)?.0.into_values();
+            known.all(|seen| seen.fingerprint.etcd_cluster_id != id)
+                || majority(&cx.site, &status::remotes(&cx.site).await)
+                    .await?
+                    .quorum
+                    .is_some()
+        }
+        // Moved aside by the restore of that set. A disk that was lost says nothing of what the others have written since.
+        None => {
+            match collect_facts::find_earlier_intent(cx).filter(|begun| begun.set == rescued.set) {
+                Some(begun) => {
+                    let mut asides = member_host::list_old_data(&remote).await?.into_iter();
+                    asides.any(|(path, _)| path.ends_with(&begun.old_data_name()))
+                }
+                None => false,
+            }
+        }
+    })
+}
+
+/// Pure: the index of the one whose log goes furthest, or of the one that was named.
+fn furthest(
+    all: &[(String, WalIdentity, WalPosition)],
+    named: Option<&str>,
+) -> Result<usize, StepFailure> {
+    if let Some(named) = named {
+        return all
+            .iter()
+            .position(|(host, ..)| host == named)
+            .ok_or_else(|| StepFailure::new(format!("{named} has no readable etcd data")));
+    }
+    let best = all.iter().enumerate().max_by_key(|(_, (.., at))| *at);
+    let Some((index, (first, identity, _))) = best else {
+        return Err(StepFailure::new("no host has readable etcd data")
+            .hint("restore the newest verified backup: kopsrun recover"));
+    };
+    let other = all
+        .iter()
+        .find(|(_, other, _)| other.cluster != identity.cluster);
+    match other {
+        Some((host, other, _)) => Err(StepFailure::new(format!(
+            "{first} has data of etcd cluster {:x}, but {host} has data of cluster {:x}",
+            identity.cluster, other.cluster
+        ))
+        .hint(format!(
+            "choose the host whose data to keep: --from {first}"
+        ))),
+        None => Ok(index),
+    }
+}
+
+async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
+    let database = format!("{}/member/snap/db", host.data_dir);
+    let script = format!("stat -c %s {} 2>/dev/null; exit 0", quote(&database));
+    let text = host.remote.script(&script).await?;
+    Ok(text.trim().parse().unwrap_or_default())
+}
+
+/// How far the log of a host goes: its last two files, which a crash may have cut at any byte.
+pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
+    read_log(host, wal::position).await
+}
+
+/// What `read` finds in the last two files of its write-ahead log.
+pub(super) async fn read_log<T>(
+    host: &RestoreHost,
+    read: fn(&[&[u8]]) -> T,
+) -> Result<T, StepFailure> {
+    let script = format!(
+        "ls {}/*.wal 2>/dev/null | tail -n 2; exit 0",
+        quote(&host.service.wal_dir())
+    );
+    let names = host.remote.script(&script).await?;
+    let names: Vec<&str> = names.lines().map(str::trim).collect();
+    // etcd makes each file 64 MB long, mostly zeros: they are read where they arrive.
+    let fetched = host_files::fetch(&host.remote, &names).await?;
+    let tar = fetched.expose();
+    let unreadable = |error: std::io::Error| {
+        StepFailure::new(format!(
+            "the write-ahead log on {} can't be read: {error}",
+            host.remote.name
+        ))
+    };
+    let mut files = Vec::new();
+    let mut archive = tar::Archive::new(std::io::Cursor::new(tar));
+    for entry in archive.entries_with_seek().map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        // A sparse entry of a few bytes may stand for any number of them.
+        if !entry.header().entry_type().is_file() {
+            continue;
+        }
+        let (at, size) = (entry.raw_file_position() as usize, entry.size() as usize);
+        let bytes = tar.get(at..).and_then(|rest| rest.get(..size));
+        files.push(bytes.ok_or_else(|| unreadable(std::io::ErrorKind::UnexpectedEof.into()))?);
+    }
+    Ok(read(&files))
+}
+
+/// All members as whoever runs lists them, else as the hosts were told at their beginning: kubeadm tells each only of those that
+/// were there before it.
+fn members(
+    listed: &[ObservedMember],
+    hosts: &[(RestoreHost, WalIdentity, WalPosition)],
+) -> Vec<MemberThen> {
+    if !listed.is_empty() {
+        return listed.iter().map(snapshot::member_entry).collect();
+    }
+    let told = hosts
+        .iter()
+        .flat_map(|(host, ..)| host.settings.initial_cluster());
+    let told: BTreeMap<String, String> = told.map(|(name, url)| (url, name)).collect();
+    let told = told.into_iter();
+    told.map(|(url, name)| MemberThen {
+        name,
+        id: String::new(),
+        peer_urls: vec![url],
+        learner: false,
+        version: None,
+        raft_index: None,
+    })
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(name: &str, cluster: u64, term: u64, index: u64) -> (String, WalIdentity, WalPosition) {
+        let position = WalPosition {
+            term,
+            index,
+            commit: 0,
+        };
+        (
+            name.to_owned(),
+            WalIdentity { member: 1, cluster },
+            position,
+        )
+    }
+
+    #[test]
+    fn the_log_of_the_highest_term_goes_furthest() {
+        let all = [
+            host("a", 1, 3, 900),
+            host("b", 1, 4, 100),
+            host("c", 1, 4, 99),
+        ];
+        assert_eq!(furthest(&all, None).ok(), Some(1));
+        assert_eq!(furthest(&all, Some("c")).ok(), Some(2));
+        let none = furthest(&[], None).expect_err("nobody");
+        assert!(none.hints[0].contains("kopsrun recover"));
+        let two = [host("a", 1, 3, 900), host("b", 2, 4, 100)];
+        let why = furthest(&two, None).expect_err("two clusters");
+        assert!(why.message.contains("of etcd cluster 2") && why.hints[0].contains("--from b"));
+    }
+}

@@ -1,0 +1,94 @@
+//! etcd is whole: what the control plane and the nodes lack.
+
+use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
+use crate::engine::groups;
+use crate::engine::{StepFailure, WaitControl};
+use crate::facts::etcd::separate_planes;
+use crate::facts::{control_plane, kubelet, node};
+use futures::future::join_all;
+use kopsrun_cluster::kube::is_ready;
+use std::time::Duration;
+
+/// Pause and limit for a kubelet to tell an API server that is back that it is ready.
+const READY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
+impl DisasterFacts<'_> {
+    /// Last, so that no broken node holds up etcd: what has stopped is started, nodes that have a new machine are replaced, and the others have to be ready.
+    pub(super) async fn check_nodes(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
+        let mut stopped = !kubelet::find_stopped(self.site).await.is_empty();
+        for remote in separate_planes::connect(self.site).await.0 {
+            stopped |= control_plane::why_not_serving(&remote).await?.is_some();
+        }
+        if stopped {
+            plan.actions.push(RecoveryAction::Coldstart);
+            return Ok(());
+        }
+        let Some(kube) = node::open_if_there(self.site).await? else {
+            return Ok(());
+        };
+        let nodes = kube.nodes().await?;
+        let mut hosts = groups::planes_and_workers(self.site);
+        hosts.retain(|host| !self.fenced.contains(host));
+        // Its node may be deleted already.
+        if let Some(host) = hosts.iter().find(|host| self.is_being_replaced(host)) {
+            plan.actions.push(RecoveryAction::ReplaceNode(host.clone()));
+            return Ok(());
+        }
+        let strangers = hosts
+            .iter()
+            .filter(|host| node::find(self.site, &nodes, host).is_none());
+        let workers = groups::workers(self.site);
+        plan.problems
+            .extend(strangers.filter(|host| workers.contains(host)).map(|host| {
+                format!("{host} is not a Kubernetes node; to add it: kopsrun add-node {host}")
+            }));
+        let known = hosts
+            .iter()
+            .filter_map(|host| Some((host, node::find(self.site, &nodes, host)?)));
+        let kube = &kube;
+        let looks = known.map(|(host, found)| async move {
+            let remote = self
+                .site
+                .host(host)
+                .await
+                .map_err(|_| describe_unreached(host))?;
+            if !node::runs_on_machine(found, &remote)
+                .await
+                .map_err(|why| why.message)?
+            {
+                return Ok(Some(host.clone()));
+            }
+            let look = async || {
+                Ok(kube
+                    .node(node::name(found))
+                    .await?
+                    .filter(is_ready)
+                    .ok_or(String::new()))
+            };
+            let late =
+                |_| StepFailure::new(format!("{host} is not Ready; see why: kopsrun doctor"));
+            WaitControl {
+                sink: &kopsrun_journal::NullSink,
+                stop: Some(&self.site.request.cancel),
+            }
+            .until(&format!("{host} to be Ready"), READY, look, late)
+            .await
+            .map_err(|why| why.message)?;
+            Ok::<_, String>(None)
+        });
+        let mut ready = 0;
+        for look in join_all(looks).await {
+            match look {
+                Ok(Some(host)) => plan.actions.push(RecoveryAction::ReplaceNode(host)),
+                Ok(None) => ready += 1,
+                Err(problem) if plan.problems.contains(&problem) => {}
+                Err(problem) => plan.problems.push(problem),
+            }
+        }
+        plan.notes.push(format!(
+            "Kubernetes is available: {ready} of {} nodes are Ready",
+            nodes.len()
+        ));
+        Ok(())
+    }
+}

@@ -1,0 +1,161 @@
+//! Whether etcd bears it: before the first change, and after each node, no member may be worse than it was.
+
+use super::facts::{CertificateUse, RenewTarget};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::etcd::status;
+use jiff::Timestamp;
+use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a member may take to be well after it got new certificates.
+const SETTLE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// What was found before the first change.
+pub(super) enum HealthBefore {
+    /// No host of the group has something to change.
+    Apart,
+    /// Certificates of etcd have ended: nobody can ask it before they are new.
+    Ended,
+    Known {
+        etcd: Arc<EtcdCluster>,
+        /// Members that were unwell before.
+        unwell: BTreeSet<u64>,
+        voters: String,
+    },
+}
+
+impl HealthBefore {
+    pub(super) async fn check_health(
+        site: &ClusterSite,
+        members: &[String],
+        targets: &[RenewTarget],
+        now: Timestamp,
+    ) -> Result<Self, StepFailure> {
+        let mut places = targets.iter().flat_map(|t| &t.places);
+        if !places.any(|place| members.contains(&place.host)) {
+            return Ok(Self::Apart);
+        }
+        let ended = |t: &RenewTarget| {
+            t.authority.certificate_use() == CertificateUse::Etcd && t.issued.not_after <= now
+        };
+        let looked = connect_etcd(site).await;
+        let (etcd, view) = match looked {
+            Ok(looked) => looked,
+            Err(_) if targets.iter().any(ended) => return Ok(Self::Ended),
+            Err(why) => return Err(why),
+        };
+        let voters = view.voters();
+        if view.stale || !voters.has_quorum() {
+            if targets.iter().any(ended) {
+                return Ok(Self::Ended);
+            }
+            return Err(StepFailure::new(format!(
+                "etcd has no quorum: {} of {} voters are healthy, so the effect of new certificates can't be checked",
+                voters.healthy, voters.total
+            ))
+            .hint("check the members: kopsrun etcd status"));
+        }
+        Ok(Self::Known {
+            etcd: Arc::new(etcd),
+            unwell: unhealthy_voters(&view).map(|seen| seen.member.id).collect(),
+            voters: format!(
+                "etcd: {} of {} voters are healthy, failure tolerance {}",
+                voters.healthy,
+                voters.total,
+                voters.tolerance()
+            ),
+        })
+    }
+
+    /// A way into the cluster that keeps a lock there.
+    pub(super) fn etcd(&self) -> Option<&Arc<EtcdCluster>> {
+        match self {
+            Self::Known { etcd, .. } => Some(etcd),
+            _ => None,
+        }
+    }
+
+    /// etcd serves only when certificates are new on more than one node.
+    pub(super) fn comes_later(&self) -> bool {
+        matches!(self, Self::Ended)
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        match self {
+            Self::Apart => Vec::new(),
+            Self::Ended => vec![
+                "etcd certificates have expired: etcd's health is checked only after all of them are renewed"
+                    .to_owned(),
+            ],
+            Self::Known { unwell, voters, .. } => {
+                let mut notes = vec![voters.clone()];
+                if !unwell.is_empty() {
+                    notes.push(format!(
+                        "{} etcd members are already unhealthy, and new certificates may not fix that",
+                        unwell.len()
+                    ));
+                }
+                notes
+            }
+        }
+    }
+
+    /// Wait until all members that were well before are well, asked with the certificates that lie on the hosts now.
+    ///
+    /// `whole`: also when nobody could be asked before, because this is the end.
+    pub(super) async fn gate(&self, cx: &RunContext, whole: bool) -> Result<String, StepFailure> {
+        let none = BTreeSet::new();
+        let before = match self {
+            Self::Apart => return Ok("etcd is not affected".to_owned()),
+            Self::Ended if !whole => return Ok("etcd is checked at the end".to_owned()),
+            Self::Ended => &none,
+            Self::Known { unwell, .. } => unwell,
+        };
+        let look = || async {
+            let view = match connect_etcd(&cx.site).await {
+                Ok((_, view)) => view,
+                Err(why) => return Ok(Err(why.message)),
+            };
+            Ok(find_regression(&view, before).map_or(Ok(view.voters()), Err))
+        };
+        let late = |why| {
+            let waited = SETTLE.as_secs();
+            StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
+                .hint("check the members: kopsrun etcd status")
+        };
+        let voters = cx
+            .wait()
+            .uninterruptible()
+            .until("etcd to be healthy", (PAUSE, SETTLE), look, late)
+            .await?;
+        Ok(format!(
+            "{} of {} voters are healthy",
+            voters.healthy, voters.total
+        ))
+    }
+}
+
+/// Through new connections.
+async fn connect_etcd(site: &ClusterSite) -> Result<(EtcdCluster, ClusterView), StepFailure> {
+    let (etcd, _) = status::open(site).await?;
+    let view = etcd.cluster_view().await?;
+    Ok((etcd, view))
+}
+
+fn unhealthy_voters(view: &ClusterView) -> impl Iterator<Item = &ObservedMember> {
+    view.members
+        .iter()
+        .filter(|s| !s.healthy() && !s.member.learner)
+}
+
+fn find_regression(view: &ClusterView, before: &BTreeSet<u64>) -> Option<String> {
+    if view.stale || view.leader.is_none() {
+        return Some("the members have no agreed leader".to_owned());
+    }
+    let new = unhealthy_voters(view).find(|seen| !before.contains(&seen.member.id))?;
+    Some(format!("{} is unhealthy", new.member.label()))
+}

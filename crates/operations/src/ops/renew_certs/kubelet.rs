@@ -1,0 +1,89 @@
+//! A kubelet renews its client certificate while that is valid. With an expired one it can't ask for another.
+
+use super::facts::RenewTarget;
+use super::renew_context::RenewContext;
+use crate::engine::StepFailure;
+use crate::facts::certs::kubelet_files::is_client_certificate;
+use crate::facts::machine::read_machine;
+use jiff::Timestamp;
+use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use std::time::Duration;
+
+const READY: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A kubelet renews between 70 and 90 percent of the lifetime. After that it has failed to.
+pub(super) fn is_overdue(issued: &IssuedCertificate, now: Timestamp) -> bool {
+    let lifetime = issued.not_after.duration_since(issued.not_before);
+    issued.not_after <= now || issued.not_after.duration_since(now) < lifetime / 10
+}
+
+fn node_name(target: &RenewTarget) -> Option<&str> {
+    let mut parts = target.issued.subject.split(',');
+    parts.find_map(|part| part.trim().strip_prefix("CN=system:node:"))
+}
+
+impl RenewContext {
+    pub(super) fn kubelet_target<'a>(&'a self, host: &'a str) -> Option<&'a RenewTarget> {
+        let mut places = self.places(host);
+        let found = places.find(|(_, place)| is_client_certificate(&place.path));
+        found.map(|(target, _)| target)
+    }
+
+    /// No file shows which certificate a kubelet has loaded, so a resumed run restarts it once more. Its pods keep running.
+    pub(super) async fn needs_kubelet_restart(&self, host: &str) -> bool {
+        self.kubelet_target(host).is_some() && !self.restarted_kubelets.lock().await.contains(host)
+    }
+
+    pub(super) async fn restart_kubelet(&self, host: &str) -> Result<(), StepFailure> {
+        if self.needs_kubelet_restart(host).await {
+            let remote = self.remote(host)?;
+            let machine = read_machine(remote).await?;
+            let unit = machine.kubelet_unit().ok_or_else(|| {
+                StepFailure::new(format!(
+                    "{host}: no systemd unit starts the kubelet, so it can't be restarted"
+                ))
+                .hint("restart it yourself: it still uses the old certificate")
+            })?;
+            remote.control_unit("restart", &unit.name).await?;
+            self.restarted_kubelets.lock().await.insert(host.to_owned());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn wait_for_kubelet(&self, host: &str) -> Result<(), StepFailure> {
+        let Some(name) = self.kubelet_target(host).and_then(node_name) else {
+            return Ok(());
+        };
+        let look = || async {
+            let node = async {
+                let kube = crate::facts::node::open(&self.cx.site).await?;
+                Ok::<_, StepFailure>(kube.node(name).await?)
+            };
+            Ok(match node.await {
+                Ok(Some(node)) if is_ready(&node) => Ok(()),
+                Ok(_) => Err(format!("the node {name} is not Ready")),
+                Err(why) => Err(why.message),
+            })
+        };
+        let late = |why| {
+            StepFailure::new(format!(
+                "the kubelet on {host} has had a new certificate for {} s, but {why}",
+                READY.as_secs()
+            ))
+            .hint(format!(
+                "check its log: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"
+            ))
+        };
+        self.cx
+            .wait()
+            .until(
+                &format!("the kubelet on {host}"),
+                (PAUSE, READY),
+                look,
+                late,
+            )
+            .await
+    }
+}

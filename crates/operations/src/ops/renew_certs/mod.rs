@@ -1,0 +1,203 @@
+//! Make certificates anew with the cluster's own authorities, one node at a time.
+//!
+//! Keys, names and extensions stay, so a certificate and its key fit at every moment, and one rename puts the new one in
+//! place. etcd reads its files for every new connection and isn't restarted; parts of Kubernetes' control plane are.
+
+mod collect_facts;
+mod facts;
+mod health;
+mod kubelet;
+mod node;
+mod processes;
+mod remaining;
+mod renew_context;
+mod steps;
+mod subjects;
+
+pub use facts::{CertificateUse, RenewOptions};
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups::GROUP;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::wording::count_of;
+use jiff::Timestamp;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "certs renew";
+/// The file of a run that says what it set out to do.
+const INTENT: &str = "intent.json";
+
+pub(crate) struct RenewFindings {
+    /// None: no certificate can or needs to be renewed.
+    context: Option<Arc<renew_context::RenewContext>>,
+    notes: Vec<String>,
+    /// Certificates that are due and can't be renewed here, and what to do about them.
+    unrenewed: Option<StepFailure>,
+    /// The notes name certificates that are left as they are.
+    is_incomplete: bool,
+}
+
+impl Operation for RenewOptions {
+    type Facts = RenewFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let roles = cx.site.roles();
+        if cx
+            .site
+            .inventory
+            .hosts()
+            .iter()
+            .all(|host| roles(host).is_worker())
+        {
+            let why = "the inventory has no control-plane node and no etcd member, and only their CAs may sign";
+            let hint = "put those hosts into the groups kube_control_plane and etcd";
+            return Err(StepFailure::new(why).hint(hint).into());
+        }
+        let intent = collect_facts::intent(cx, self);
+        let ground = collect_facts::gather(&cx.site, self).await?;
+        let now = Timestamp::now();
+        let issuers = ground
+            .leaves
+            .iter()
+            .map(|leaf| leaf.issued.issuer.clone())
+            .collect();
+        let mut plan = facts::plan(ground.leaves, &ground.authorities, &intent, now)?;
+        plan.remaining
+            .add_authorities(issuers, &ground.trusted, now);
+        let due = plan.remaining.count_due();
+        let unrenewed = (!self.is_best_effort && due > 0).then(|| {
+            format!(
+                "{} due for renewal can't be renewed here",
+                count_of(due, "certificate")
+            )
+        });
+        let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
+        let members: Vec<String> = group.iter().map(ToString::to_string).collect();
+        let health =
+            health::HealthBefore::check_health(&cx.site, &members, &plan.targets, now).await?;
+        let is_incomplete = plan.leaves_valid_ones || !ground.damaged.is_empty();
+        plan.notes.extend(ground.damaged);
+        plan.notes.extend(health.notes());
+        let mut findings = RenewFindings {
+            context: None,
+            notes: plan.notes,
+            unrenewed: unrenewed.map(|message| StepFailure {
+                message,
+                hints: plan.remaining.hints(),
+            }),
+            is_incomplete,
+        };
+        if plan.targets.is_empty() {
+            return Ok(findings);
+        }
+        let unwell = node::unhealthy_control_planes(&ground.remotes, &plan.targets, now).await?;
+        // With expired certificates there is no way into etcd, and no lock there.
+        if let Some(etcd) = health.etcd() {
+            cx.lock_etcd(etcd).await?;
+        }
+        findings.context = Some(Arc::new(renew_context::RenewContext {
+            cx: cx.clone(),
+            unwell,
+            restarted_kubelets: tokio::sync::Mutex::default(),
+            first_remaining: plan.remaining.first,
+            remotes: ground.remotes,
+            signed: tokio::sync::Mutex::default(),
+            hosts: order(&plan.targets, &members),
+            targets: plan.targets,
+            intent,
+            health,
+            done: std::sync::OnceLock::new(),
+        }));
+        Ok(findings)
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let mut part = PlanPart::from_notes(facts.notes.clone());
+        if let Some(renewal) = &facts.context {
+            let hosts = renewal.hosts.iter();
+            part = part
+                .followed_by(PlanPart::from_steps(
+                    hosts.map(|host| steps::renew_node::step(renewal, host)),
+                ))
+                .ends_with(Some(steps::verify::step(renewal)))
+                .with_intent_file(INTENT, &renewal.intent);
+        }
+        Ok(OperationPlan::new("Renew certificates", part))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let mut done = match &facts.context {
+            Some(renewal) => OperationReport::done(renewal.done.get().cloned().unwrap_or_default())
+                .hint(format!(
+                    "the old certificates are kept in the same directories as *{}{}",
+                    kopsrun_backup::find_certificates::BEFORE,
+                    cx.run.id()
+                ))
+                .hint("back up the new certificates: kopsrun backup certs")
+                .hints(facts.is_incomplete.then(|| {
+                    "some certificates were not renewed: the plan's notes name them".to_owned()
+                })),
+            None if facts.unrenewed.is_some() => OperationReport::done("nothing was changed"),
+            None if facts.is_incomplete => OperationReport::failed(StepFailure::new(
+                "the certificates in the notes were not renewed; nothing was changed",
+            )),
+            None => OperationReport::done("no certificate needs renewal; nothing was changed"),
+        };
+        if let Some(mut why) = facts.unrenewed.clone() {
+            why.message = format!("{}; {}", why.message, done.message.unwrap_or_default());
+            done = OperationReport::failed(why).hints(done.next);
+        }
+        Ok(ended.into_report(cx, done, "that node still has its old certificates"))
+    }
+}
+
+/// The hosts on which a renewal would give a certificate more than `within` days, or finish an earlier try that `cx` can see. Changes nothing.
+pub(crate) async fn find_due_hosts(
+    site: &ClusterSite,
+    options: &RenewOptions,
+    cx: Option<&RunContext>,
+) -> Result<BTreeSet<String>, StepFailure> {
+    let now = Timestamp::now();
+    let intent = match cx {
+        Some(cx) => collect_facts::intent(cx, options),
+        None => facts::RenewIntent {
+            options: options.clone(),
+            begin: now,
+        },
+    };
+    let ground = collect_facts::gather(site, options).await?;
+    let plan = facts::plan(ground.leaves, &ground.authorities, &intent, now)?;
+    // One that is short-lived, or whose CA expires soon, would be due again at once.
+    let limit = now + facts::hours(options.within.unwrap_or_default());
+    let due = plan
+        .targets
+        .into_iter()
+        .filter(|target| target.not_after > limit);
+    Ok(due
+        .flat_map(|target| target.places)
+        .map(|place| place.host)
+        .collect())
+}
+
+/// Hosts that have something to change: members of etcd first, as the inventory has them.
+fn order(targets: &[facts::RenewTarget], members: &[String]) -> Vec<String> {
+    let with: BTreeSet<&String> = targets
+        .iter()
+        .flat_map(|target| target.places.iter().map(|place| &place.host))
+        .collect();
+    let first = members.iter().filter(|host| with.contains(host));
+    let others = with.iter().filter(|host| !members.contains(host));
+    first.chain(others.copied()).cloned().collect()
+}

@@ -1,0 +1,158 @@
+//! One node gets its new certificates, and what reads them starts again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::machine::read_machine;
+use crate::ops::renew_certs::collect_facts::{certificate, replace_certificate};
+use crate::ops::renew_certs::facts::CertificateLocation;
+use crate::ops::renew_certs::processes;
+use crate::ops::renew_certs::renew_context::RenewContext;
+use crate::saved_files::COPY_WHOLE;
+use crate::wording::count_of;
+use kopsrun_backup::find_certificates::BEFORE;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_journal::EventSink;
+use kopsrun_safe_types::secret::Secret;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long etcd may take to show a new certificate: it reads its files for every connection.
+const SHOWN: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(300);
+
+type NodeRenewal = (Arc<RenewContext>, String);
+
+pub(in crate::ops::renew_certs) fn step(work: &Arc<RenewContext>, host: &str) -> SharedStep {
+    let readers = match work.kubelet_target(host) {
+        Some(_) => "the kubelet and other components",
+        None => "control-plane components",
+    };
+    StepDefinition::new(&format!("renew-{host}"), check, run)
+        .title(format!("Renew the certificates on {host}"))
+        .sentence(format!(
+            "back up the old files on {host}, install the new ones, restart {readers} that use them, and check health"
+        ))
+        .undo(undo)
+        .bind_context(&Arc::new((Arc::clone(work), host.to_owned())))
+}
+
+async fn check((work, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
+    if work.needs_kubelet_restart(host).await || work.unfinished_on(host).await?.is_some() {
+        return Ok(StepCheck::Needed);
+    }
+    let files = count_of(work.places(host).count(), "file");
+    let health = work.health.gate(&work.cx, false).await?;
+    Ok(StepCheck::Done(format!("{files} renewed; {health}")))
+}
+
+async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
+    let remote = work.remote(host)?;
+    // All of them before the first is written: what can't be signed changes nothing.
+    let mut new = Vec::new();
+    for (target, place) in work.places(host) {
+        new.push((place, work.successor(target).await?));
+    }
+    work.health.gate(&work.cx, false).await?;
+    work.cx.check_cancelled()?;
+    for (place, new) in &new {
+        install(work, remote, place, new).await?;
+    }
+    work.restart_kubelet(host).await?;
+    let look = || async { Ok(work.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
+    let late = |url| {
+        StepFailure::new(format!(
+            "{host}: {url} still serves the old certificate {} s after the new one was installed",
+            SHOWN.as_secs()
+        ))
+        .hint("etcd reloads certificates for every connection: check that it uses the files in its configuration")
+    };
+    work.cx
+        .wait()
+        .uninterruptible()
+        .until(
+            "the new certificate to be served",
+            (PAUSE, SHOWN),
+            look,
+            late,
+        )
+        .await?;
+    let paths = work.paths(host);
+    let old = processes::find_stale_processes(remote, &read_machine(remote).await?, &paths).await?;
+    if !old.is_empty() {
+        let names: Vec<&str> = old.iter().map(|old| old.kind.program()).collect();
+        work.cx
+            .inform(Some(host), format!("restarting {}", names.join(", ")));
+        processes::restart(remote, &paths).await?;
+    }
+    if !work.health.comes_later() {
+        work.wait_for_control_plane(host).await?;
+    }
+    work.health.gate(&work.cx, false).await.map(drop)
+}
+
+/// One file: the old one is kept beside, the new one takes its place by a rename.
+async fn install(
+    work: &RenewContext,
+    remote: &RemoteHost,
+    place: &CertificateLocation,
+    new: &IssuedCertificate,
+) -> Result<(), StepFailure> {
+    let content = work.content(place).await?;
+    let there = certificate(content.expose());
+    if there.as_ref() == Some(new) {
+        return Ok(());
+    }
+    let of_it = there.is_some_and(|there| there.identity == new.identity);
+    let text = replace_certificate(content.expose(), new).map(Secret::new);
+    let (true, Some(text)) = (of_it, text) else {
+        return Err(StepFailure::new(format!(
+            "{}: {} was changed by something else during this run",
+            remote.name, place.path
+        ))
+        .hint("find out what else renews certificates on this host, then run this command again"));
+    };
+    let (path, before) = (quote(&place.path), quote(&backup_path(work, place)));
+    let save = format!("{COPY_WHOLE}\n[ -s {before} ] || copy_whole {path} {before}");
+    remote.script(&save).await?;
+    let [mode, owner, group] = &place.rights;
+    remote
+        .write(&place.path, text.expose(), [mode, owner, group], false)
+        .await?;
+    Ok(())
+}
+
+fn backup_path(work: &RenewContext, place: &CertificateLocation) -> String {
+    format!("{}{BEFORE}{}", place.path, work.cx.run.id())
+}
+
+/// Old certificates come back, unless the new ones serve: those stay.
+async fn undo(renewal: &NodeRenewal) -> Result<String, StepFailure> {
+    if let Ok(StepCheck::Done(_)) = check(renewal).await {
+        return Ok("the new certificates work and are kept".to_owned());
+    }
+    let (work, host) = renewal;
+    let remote = work.remote(host)?;
+    let mut count = 0;
+    for (_, place) in work.places(host) {
+        // Only what this renewal has written.
+        let content = work.content(place).await?;
+        if !certificate(content.expose()).is_some_and(|issued| work.is_new(&issued)) {
+            continue;
+        }
+        // A rename needs no free space.
+        let (path, before) = (quote(&place.path), quote(&backup_path(work, place)));
+        let restore =
+            format!("[ ! -s {before} ] || {{ mv -fT -- {before} {path} && echo restored; }}");
+        count += usize::from(remote.script(&restore).await?.trim() == "restored");
+    }
+    if count == 0 {
+        return Ok("nothing to undo".to_owned());
+    }
+    // Files have the times that they had, so whoever has read the new ones meanwhile doesn't show: those that were
+    // ended for them have read a certificate that is good too.
+    Ok(format!(
+        "old certificates restored in {}",
+        count_of(count, "file")
+    ))
+}

@@ -1,0 +1,190 @@
+//! The node of Kubernetes around the member, or without one: the old one leaves, and the machine at its address, or another, joins
+//! in its place with its labels and taints.
+
+use super::{NewMachine, ReplaceOptions};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::hooks::HookFiles;
+use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::node;
+use crate::steps::order::{NodeParts, NodePlacement};
+use crate::steps::{join, remove};
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
+use kopsrun_journal::EventSink;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long Kubernetes may take to notice that a kubelet is gone.
+const SILENCE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The steps by which the old node leaves and the new one joins.
+pub(super) async fn build_steps(
+    cx: &RunContext,
+    options: &ReplaceOptions,
+    machine: NewMachine,
+    kube: &KubeClient,
+    former: &BTreeSet<String>,
+) -> Result<NodeParts, StepFailure> {
+    let (member, is_unconfirmed) = (machine.has_member, machine.is_unconfirmed);
+    let mut all = kube.nodes().await?;
+    let now = node::find(&cx.site, &all, &options.node).cloned();
+    let now = now.as_ref();
+    let before = join::state_before_replacement(cx, &options.node, now);
+    let is_meant = |host| join::is_meant_as_node(&cx.site, &all, host);
+    if member
+        && before.uid.is_empty()
+        && !is_meant(&options.node)
+        && !is_meant(options.target_host())
+    {
+        return Ok(NodeParts::default());
+    }
+    // An earlier run may have brought the new one in already.
+    let old = now.filter(|node| node.metadata.uid.as_deref() == Some(before.uid.as_str()));
+    let home = options.target_host().to_owned();
+    let leaving = remove::RemoveOptions {
+        node: options.node.clone(),
+        goal: remove::RemoveGoal::Remove,
+        drain: options.drain.clone(),
+        fenced: options.fenced,
+        despite_others: options.despite_others,
+        hooks: HookFiles {
+            before: options
+                .hooks
+                .before
+                .clone()
+                .filter(|_| !options.hook_comes_first(&cx.site)),
+            ..HookFiles::default()
+        },
+        replaced: true,
+        machine_is_new: is_unconfirmed && home == options.node,
+        ..remove::RemoveOptions::default()
+    };
+    let request = join::JoinRequest {
+        hosts: std::slice::from_ref(&home),
+        replaces: Some(&before),
+        patience: options.ready_timeout,
+        is_unconfirmed,
+    };
+    // An earlier run was killed after it had deleted the node: what is left on its machine still goes.
+    let unfinished = now.is_none()
+        && !before.uid.is_empty()
+        && (home != options.node || options.in_place && !member);
+    let leaves = old.is_some() || unfinished && cx.site.host(&options.node).await.is_ok();
+    let build_leave = async || {
+        let mut part = PlanPart::default();
+        if leaves {
+            part = remove::build_steps(cx, &leaving, kube).await?.0;
+        }
+        part.intents.push(before.as_run_file());
+        Ok::<_, StepFailure>(part)
+    };
+    if home != options.node {
+        let joining = join::build_steps(cx, request, &all, kube).await?;
+        return Ok(NodeParts {
+            leave: build_leave().await?,
+            ..joining
+        });
+    }
+    let same = match old {
+        Some(old) if !is_unconfirmed => is_the_same(&cx.site, options, old).await?,
+        _ => false,
+    };
+    if let Some(address) = former.first().filter(|_| same) {
+        let node = &options.node;
+        return Err(StepFailure::new(format!(
+            "the control plane on {node} is configured for {address}, but the machine no longer has that address"
+        ))
+        .hint(format!("assign {address} to the machine again, or reinstall its operating system and then run: kopsrun replace-node {node} --accept-new-host-key {node}")));
+    }
+    // Its kubelet runs the member, or stands beside it: to begin anew with it would end the new member.
+    if same && member {
+        return Ok(NodeParts::default());
+    }
+    let mut joining = None;
+    if let Some(old) = old {
+        if same && is_ready(old) && !options.in_place {
+            let node = &options.node;
+            return Err(StepFailure::new(format!(
+                "{node} is healthy (Ready); nothing was changed"
+            ))
+            .hint(format!(
+                "to replace it with another machine: kopsrun replace-node {node} --with NEWNODE"
+            ))
+            .hint(format!(
+                "to rebuild it on the same machine: kopsrun replace-node {node} --in-place"
+            )));
+        }
+        if !same && !is_unreachable(old) && !is_unconfirmed {
+            // The new machine is judged as if the wait were over, so that a refusal comes at once.
+            forget_conditions(&mut all, node::name(old));
+            joining = Some(join::build_steps(cx, request, &all, kube).await?);
+            wait_until_unreachable(cx, kube, node::name(old)).await?;
+        }
+    }
+    let leave = build_leave().await?;
+    let joining = match joining {
+        Some(joining) => joining,
+        None => join::build_steps(cx, request, &all, kube).await?,
+    };
+    let placement = if same || options.in_place {
+        NodePlacement::SameMachine
+    } else {
+        NodePlacement::NewMachine
+    };
+    Ok(NodeParts {
+        placement,
+        leave,
+        ..joining
+    })
+}
+
+/// In our copy of the list, the node no longer counts as Ready.
+fn forget_conditions(nodes: &mut [Node], name: &str) {
+    let named = nodes.iter_mut().filter(|one| node::name(one) == name);
+    for status in named.filter_map(|one| one.status.as_mut()) {
+        status.conditions = None;
+    }
+}
+
+/// The node is on the machine that stands at its address now. One that can't be entered isn't, unless its kubelet speaks.
+async fn is_the_same(
+    site: &ClusterSite,
+    options: &ReplaceOptions,
+    old: &Node,
+) -> Result<bool, StepFailure> {
+    match site.host(&options.node).await {
+        Ok(machine) => node::runs_on_machine(old, &machine).await,
+        Err(why) if is_ready(old) => Err(why.into()),
+        Err(_) => Ok(false),
+    }
+}
+
+/// Another machine stands at the address of the node, whose kubelet spoke a moment ago: Kubernetes takes 40 s to notice that it is gone.
+async fn wait_until_unreachable(
+    cx: &RunContext,
+    kube: &KubeClient,
+    node: &str,
+) -> Result<(), StepFailure> {
+    cx.inform(None, format!("the old kubelet of {node} reported recently: waiting until Kubernetes marks it unreachable"));
+    let look = async || {
+        let now = kube.node(node).await?;
+        Ok(match now.as_ref().is_none_or(is_unreachable) {
+            true => Ok(()),
+            false => Err(format!(
+                "the kubelet of {node} still reports to the cluster, but not from the machine at its address"
+            )),
+        })
+    };
+    let late = |why| {
+        StepFailure::new(why)
+            .hint("the old machine is running at another address: power it off first")
+    };
+    cx.wait()
+        .until(
+            "the old node to become unreachable",
+            (PAUSE, SILENCE),
+            look,
+            late,
+        )
+        .await
+}

@@ -1,0 +1,197 @@
+//! What the command line, `resume` and `apply` all build: an operation with its options.
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, RunContext, RunMode, StepFailure, run_identity};
+use crate::facts::copy_binary;
+use crate::ops::add_node::AddOptions;
+use crate::ops::apply::ApplyOptions;
+use crate::ops::driver;
+use crate::ops::patch::PatchOptions;
+use crate::ops::rebuild::RebuildOptions;
+use crate::ops::recover_etcd::RecoverOptions;
+use crate::ops::renew_certs::RenewOptions;
+use crate::ops::replace_node::ReplaceOptions;
+use crate::ops::restore_etcd::RestoreEtcdOptions;
+use crate::ops::start_etcd::ColdstartOptions;
+use crate::ops::upgrade::UpgradeOptions;
+use crate::ops::upgrade_etcd::EtcdUpgradeOptions;
+use crate::steps::members::MemberChange;
+use crate::steps::remove::RemoveOptions;
+use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunMeta};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tracing::Instrument;
+
+macro_rules! define_requests {
+    ($($variant:ident($options:ty),)*) => {
+        /// One variant for each operation. Make it with `into()` from the operation's options.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub enum OperationRequest {
+            $($variant(Box<$options>),)*
+        }
+
+        $(impl From<$options> for OperationRequest {
+            fn from(options: $options) -> Self {
+                Self::$variant(Box::new(options))
+            }
+        })*
+
+        impl OperationRequest {
+            /// The name of its runs: the command as it is typed.
+            pub fn command(&self) -> &'static str {
+                match self {
+                    $(Self::$variant(options) => options.command(),)*
+                }
+            }
+
+            fn options_to_json(&self) -> Value {
+                match self {
+                    $(Self::$variant(options) => json!(options),)*
+                }
+            }
+
+            fn parse_record(meta: &RunMeta) -> Option<Self> {
+                None$(.or_else(|| parse_options::<$options>(meta).map(Self::from)))*
+            }
+
+            async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
+                match self {
+                    $(Self::$variant(options) => driver::execute(&**options, cx).await,)*
+                }
+            }
+
+            /// See [`driver::preview`].
+            pub(crate) async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
+                match self {
+                    $(Self::$variant(options) => driver::preview(&**options, cx).await,)*
+                }
+            }
+        }
+    };
+}
+
+define_requests! {
+    AddNode(AddOptions),
+    Apply(ApplyOptions),
+    ChangeMembers(MemberChange),
+    Patch(PatchOptions),
+    Rebuild(RebuildOptions),
+    RecoverEtcd(RecoverOptions),
+    RemoveNode(RemoveOptions),
+    RenewCerts(RenewOptions),
+    ReplaceNode(ReplaceOptions),
+    RestoreEtcd(RestoreEtcdOptions),
+    StartEtcd(ColdstartOptions),
+    Upgrade(UpgradeOptions),
+    UpgradeEtcd(EtcdUpgradeOptions),
+}
+
+/// None: the record is that of another operation.
+fn parse_options<O: Operation + DeserializeOwned>(meta: &RunMeta) -> Option<O> {
+    let fields = meta.options.as_object().cloned().unwrap_or_default();
+    let options: O = serde_json::from_value(fields.into()).ok()?;
+    (O::CAN_RESUME && options.command() == meta.command).then_some(options)
+}
+
+impl OperationRequest {
+    /// The options and the mode in one JSON object, for `RunMeta::options`.
+    pub fn to_record(&self, mode: RunMode) -> Value {
+        let parts = [self.options_to_json(), json!(mode)];
+        let fields = parts.iter().filter_map(Value::as_object).flatten();
+        Value::Object(
+            fields
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
+        )
+    }
+
+    /// What that run was asked to do, to resume it.
+    ///
+    /// # Errors
+    /// It is no run of an operation that can be resumed, or its options can't be read.
+    pub fn from_record(meta: &RunMeta) -> Result<(Self, RunMode), StepFailure> {
+        let request = Self::parse_record(meta).ok_or_else(|| {
+            StepFailure::new(format!(
+                "this '{}' run can't be resumed: run the command again, it skips completed steps",
+                meta.command
+            ))
+        })?;
+        let mode = serde_json::from_value(meta.options.clone());
+        Ok((request, mode.unwrap_or_default()))
+    }
+
+    /// Runs the operation, or resumes it, and records its end. A refusal or a failure is a report too.
+    ///
+    /// # Errors
+    /// The record can't be written.
+    pub async fn run(&self, cx: &RunContext) -> std::io::Result<OperationReport> {
+        let execute = async {
+            run_identity::record(&cx.site, &cx.run).await?;
+            self.execute(cx).await
+        };
+        let span = tracing::debug_span!("operation", command = self.command());
+        let ended = Box::pin(execute).instrument(span).await;
+        let report = ended.or_else(OperationStop::into_report)?;
+        cx.emit_synced(RunEvent::RunFinished {
+            end: report.end,
+            exit_code: report.exit_code,
+            message: report.message.clone(),
+            next: report.next.clone(),
+        })?;
+        match report.end {
+            RunEnd::Done => copy_binary::clear(cx),
+            // Nothing was begun that could be resumed.
+            RunEnd::Refused => drop(std::fs::remove_dir_all(copy_binary::binary_cache_dir(
+                &cx.run,
+            ))),
+            _ => {}
+        }
+        Ok(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::steps::remove::RemoveGoal;
+
+    fn record_of(request: &OperationRequest, mode: RunMode) -> RunMeta {
+        let mut meta = RunMeta::new(request.command(), &[], Vec::new());
+        meta.options = request.to_record(mode);
+        meta
+    }
+
+    #[test]
+    fn record_gives_back_the_request_and_its_mode() {
+        let drain = RemoveOptions {
+            node: "node4".to_owned(),
+            goal: RemoveGoal::Drain,
+            ..RemoveOptions::default()
+        };
+        let requests: [OperationRequest; 5] = [
+            drain.into(),
+            RemoveOptions::default().into(),
+            ColdstartOptions {}.into(),
+            PatchOptions::default().into(),
+            RecoverOptions::default().into(),
+        ];
+        for request in requests {
+            for (plan_only, yes) in [(false, true), (true, false)] {
+                let mode = RunMode { plan_only, yes };
+                let meta = record_of(&request, mode);
+                assert_eq!(meta.only_plans(), plan_only);
+                assert_eq!(
+                    OperationRequest::from_record(&meta),
+                    Ok((request.clone(), mode))
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn change_of_members_is_never_resumed() {
+        let request = MemberChange::Remove("etcd3".to_owned()).into();
+        let meta = record_of(&request, RunMode::default());
+        assert!(OperationRequest::from_record(&meta).is_err());
+    }
+}

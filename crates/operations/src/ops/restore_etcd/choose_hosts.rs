@@ -1,0 +1,233 @@
+//! The hosts on which members are to live, with their settings and programs. Nothing is changed here.
+
+use super::RestoreEtcdOptions;
+use crate::engine::RunContext;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::copy_binary::{self, EtcdPrograms};
+use crate::facts::etcd::etcd_service::EtcdService;
+use crate::facts::etcd::events;
+use crate::facts::etcd::member_host::{self, RestoreHost};
+use crate::facts::etcd::stored_data;
+use futures::future::join_all;
+use kopsrun_backup::{ArchivedHost, BackupSet};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::RecordedRun;
+use std::path::PathBuf;
+
+pub(super) struct ChosenHosts {
+    pub(super) hosts: Vec<RestoreHost>,
+    /// Empty machines that the set can't make members. They join afterwards, as any new node does.
+    pub(super) empty: Vec<String>,
+    /// For the plan.
+    pub(super) notes: Vec<String>,
+}
+
+/// For data of the version `of`, which may not be in a set yet.
+pub(super) async fn choose_hosts(
+    cx: &RunContext,
+    options: &RestoreEtcdOptions,
+    (set, of): (Option<&BackupSet>, Option<EtcdVersion>),
+    remotes: &[RemoteHost],
+) -> Result<ChosenHosts, StepFailure> {
+    let (mut hosts, mut empty, mut first_lack) = (Vec::new(), Vec::new(), None);
+    for remote in remotes {
+        let name = &remote.name;
+        let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
+        let lack = match read_host(&cx.site, set, remote).await {
+            Ok(host) if !host.machine.can_run => host.service.refuse_missing_runtime(name),
+            Ok(host) if stored_data::lacks_listen_address(remote, &host.settings).await => {
+                stored_data::refuse_moved_host(name)
+            }
+            Err(why) if !in_set => why,
+            host => {
+                let host = host?;
+                host.service.check_restart(name)?;
+                crate::facts::control_plane::check_stop(remote).await?;
+                hosts.push(host);
+                continue;
+            }
+        };
+        if !stored_data::is_empty(remote).await {
+            return Err(lack);
+        }
+        first_lack.get_or_insert(lack);
+        empty.push(name.clone());
+    }
+    // A host that is said to be off and answers isn't off. The name of an empty one stands for the machine that it replaces.
+    let mut names = hosts.iter().map(|host| &host.remote.name);
+    if let Some(name) = names.find(|name| options.overrides.fenced.contains(name)) {
+        return Err(StepFailure::new(format!(
+            "{name} is given as --fenced, but it is reachable, so it is not powered off"
+        ))
+        .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts"));
+    }
+    if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
+        return Err(why);
+    }
+    collect_binaries(options, &cx.run, of, &mut hosts).await?;
+    let mut notes = Vec::new();
+    for host in &hosts {
+        if let (Some(own), Some(new)) = (host.version, host.machine.version)
+            && own != new
+        {
+            notes.push(format!(
+                "{} gets etcd {new} instead of {own}, because the snapshot requires it",
+                host.remote.name
+            ));
+        }
+    }
+    notes.extend(describe_events(&hosts));
+    for host in &empty {
+        notes.push(format!(
+            "{host} is an empty machine and is left out of this restore"
+        ));
+    }
+    Ok(ChosenHosts {
+        hosts,
+        empty,
+        notes,
+    })
+}
+
+/// What becomes of the etcd for events, whose data are in no set.
+fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
+    let has_member = |host: &&RestoreHost| {
+        let machine = (*host.service.instance.machine).clone();
+        let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Events);
+        events::find_member(&instances).is_some()
+    };
+    let with_member = Vec::from_iter(hosts.iter().filter(has_member));
+    let lost = with_member.iter().filter(|host| host.bare);
+    let lost = Vec::from_iter(lost.map(|host| host.remote.name.as_str()));
+    let fate = match lost.len() {
+        _ if with_member.is_empty() => return None,
+        0 => "it keeps its data".to_owned(),
+        count if count * 2 < with_member.len() => format!(
+            "afterwards, for {}: kopsrun replace-node NODE",
+            lost.join(", ")
+        ),
+        _ => "it has lost its quorum; set it up again with its installer, or remove --etcd-servers-overrides from the API servers".to_owned(),
+    };
+    Some(format!("{} is not restored: {fate}", events::NAME))
+}
+
+/// One host: its settings, or those that it had; what runs and lies there.
+async fn read_host(
+    site: &ClusterSite,
+    set: Option<&BackupSet>,
+    remote: &RemoteHost,
+) -> Result<RestoreHost, StepFailure> {
+    let mut service = EtcdService::read(remote).await?;
+    let archived = match (&service, set) {
+        (None, Some(set)) => open_node_archive(site, set, &remote.name)?,
+        _ => None,
+    };
+    if let Some(archived) = &archived {
+        service = EtcdService::read(archived).await?;
+    }
+    let service = service.ok_or_else(|| {
+        let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
+        StepFailure::new(format!(
+            "{} has no etcd settings, and {set} has none for it",
+            remote.name
+        ))
+        .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
+    })?;
+    member_host::read_member_host(remote, service, archived.is_some()).await
+}
+
+pub(super) fn open_node_archive(
+    site: &ClusterSite,
+    set: &BackupSet,
+    node: &str,
+) -> Result<Option<ArchivedHost>, StepFailure> {
+    if set.manifest.member_archive(node).is_none() {
+        return Ok(None);
+    }
+    Ok(Some(ArchivedHost::open(set, node, &site.backup_keys)?))
+}
+
+/// Programs for hosts that lack them: from the directory that was named, from a host that has them, from PATH.
+async fn collect_binaries(
+    options: &RestoreEtcdOptions,
+    run: &RecordedRun,
+    of: Option<EtcdVersion>,
+    hosts: &mut [RestoreHost],
+) -> Result<(), StepFailure> {
+    let fits = |version: EtcdVersion| of.is_none_or(|of| version.can_start_from(of));
+    let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
+    let lacks = |host: &RestoreHost| match host.machine.version {
+        None => true,
+        // What lies beside a pod was left by an earlier try.
+        Some(_) if host.service.pod => options.programs.is_some(),
+        // An upgrade was half-way, and the data are of a member that had it.
+        Some(own) => some_fit && of.is_some_and(|of| own.minor < of.minor),
+    };
+    if !hosts.iter().any(lacks) {
+        return Ok(());
+    }
+    let mut found = None;
+    let named = options.programs.iter();
+    let dirs: Vec<&PathBuf> = match &options.programs {
+        Some(_) => named.collect(),
+        None => {
+            let dir = copy_binary::binary_cache_dir(run);
+            std::fs::create_dir_all(&dir)
+                .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
+            // What a step before this one has brought.
+            found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
+            for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
+                for host in hosts.iter() {
+                    let takers = hosts.iter().filter(|taker| lacks(taker));
+                    let checks = takers.map(|taker| {
+                        copy_binary::check_same_architecture(&host.remote, &taker.remote)
+                    });
+                    if found.is_none() && join_all(checks).await.iter().all(Result::is_ok) {
+                        found = EtcdPrograms::copy_from_host(&host.remote, &release, &dir).await?;
+                    }
+                }
+            }
+            options.path.iter().collect()
+        }
+    };
+    for dir in dirs {
+        if found.is_none() {
+            found = EtcdPrograms::from_directory(dir)
+                .await
+                .filter(|there| fits(there.programs.version));
+        }
+    }
+    let Some(programs) = found else {
+        // The gates say which host lacks them.
+        return Ok(());
+    };
+    for host in hosts.iter_mut().filter(|host| lacks(host)) {
+        host.take(&programs);
+    }
+    Ok(())
+}
+
+impl RestoreHost {
+    /// A program and one that restores come from this machine. A pod has etcd itself.
+    fn take(&mut self, EtcdPrograms { programs, bumps }: &EtcdPrograms) {
+        let name = programs.restorer.file_name().unwrap_or_default();
+        self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
+        self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
+        let keeps_own = self.service.image().is_some()
+            || self
+                .version
+                .is_some_and(|own| own.can_start_from(programs.version));
+        if !keeps_own {
+            self.bring
+                .push((programs.etcd.clone(), self.program.clone()));
+        }
+        self.machine.version = self
+            .version
+            .filter(|_| keeps_own)
+            .or(Some(programs.version));
+        self.machine.bumps = *bumps;
+    }
+}

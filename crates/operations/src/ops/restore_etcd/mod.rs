@@ -1,0 +1,241 @@
+//! Restore etcd from a backup set, when its quorum is lost.
+//!
+//! Every member gets the same snapshot as a new cluster with new ids; what its data must be is known before (the ids follow
+//! from addresses and a token), so each step finds out by itself how far it came, whoever ran it. Old data are moved aside.
+
+mod choose_hosts;
+pub(crate) mod collect_facts;
+mod facts;
+mod plan;
+mod restore_context;
+mod restored_cluster;
+mod steps;
+
+pub use facts::RestoreOverrides;
+pub(crate) use plan::raised_revision;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups::GROUP;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::run_identity::lock_machines;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::control_plane;
+use crate::facts::etcd::member_host;
+use crate::facts::etcd::{separate_planes, status};
+use crate::tools::backup::drill;
+use crate::wording::count_of;
+use futures::future::{join_all, try_join_all};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::LockHolder;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "restore etcd";
+/// The file of a run that says what it set out to do.
+const INTENT: &str = "intent.json";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoreEtcdOptions {
+    /// Name of the set.
+    pub set: String,
+    #[serde(rename = "wishes")]
+    pub overrides: RestoreOverrides,
+    /// Directory of the controller with etcd and etcdutl or etcdctl, for machines that lack them.
+    pub programs: Option<PathBuf>,
+    /// Where etcd for the last drill is looked for beside that.
+    pub path: Vec<PathBuf>,
+}
+
+pub(crate) struct RestoreFindings {
+    context: Arc<restore_context::RestoreContext>,
+    notes: Vec<String>,
+    /// Hosts that get no member.
+    empty_hosts: Vec<String>,
+}
+
+/// Without a quorum there is no lock in the cluster: the one on the controller has to do.
+impl Operation for RestoreEtcdOptions {
+    type Facts = RestoreFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let ground = collect_facts::gather(cx, self).await?;
+        let plan = plan::plan(
+            &ground.facts,
+            &self.overrides,
+            &format!("kopsrun-{}", cx.run.id()),
+        )?;
+        // To go on is to do what was agreed to then, and nothing else.
+        if let Some(begun) = collect_facts::intent(cx.run.dir())
+            && begun.set == plan.intent.set
+            && begun != plan.intent
+        {
+            return Err(StepFailure::new(format!(
+            "this run can't be resumed: etcd has recovered and lost quorum again, or the hosts have changed. Restoring {} \
+             needs a new run",
+            begun.set
+        ))
+        .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun recover --plan")
+        .hint(format!(
+            "otherwise, see what a new restore would lose: kopsrun restore etcd {} --plan",
+            begun.set
+        ))
+        .into());
+        }
+        let (planes, unreached) = connect_planes(&cx.site).await?;
+        let work = Arc::new(restore_context::RestoreContext {
+            cx: cx.clone(),
+            set: ground.set,
+            snapshot: ground.snapshot,
+            hosts: ground.hosts,
+            planes,
+            intent: plan.intent,
+            running: plan.running,
+            left: plan.left,
+            known: ground.known,
+            programs: drill::DrillPrograms {
+                image: None,
+                release: None,
+                configured: self.programs.clone(),
+                path: self.path.clone(),
+            },
+            verified: std::sync::OnceLock::new(),
+        });
+        work.check_step_file()?;
+        Ok(RestoreFindings {
+            context: work,
+            notes: [plan.notes, ground.notes, unreached].concat(),
+            empty_hosts: ground.empty,
+        })
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
+            .with_intent_file(INTENT, &facts.context.intent);
+        Ok(OperationPlan::new(
+            format!("Restore etcd from {}", self.set),
+            part,
+        ))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let joins = facts.empty_hosts.iter().map(|host| {
+            format!("{host} is not an etcd member yet; add it: kopsrun replace-node {host}")
+        });
+        let done = OperationReport::done(facts.context.verified.get().cloned().unwrap_or_default())
+.hints(joins)
+.hint("restart everything that caches cluster state, such as operators and GitOps controllers")
+.hint("when the cluster is healthy, delete the old data: kopsrun restore commit");
+        let undone = if facts.context.running {
+            "the restored data stays in place"
+        } else {
+            "the old data is back in place, and the stopped services were started again"
+        };
+        Ok(ended.into_report(cx, done, undone))
+    }
+}
+
+/// The control-plane nodes without a member that can be reached, and a warning for each of the others.
+async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
+    let (planes, unreached) = separate_planes::connect(site).await;
+    try_join_all(planes.iter().map(control_plane::check_stop)).await?;
+    let warnings = unreached.iter().map(|name| {
+        format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
+    });
+    Ok((planes, warnings.collect()))
+}
+
+/// What a restore of data of this version and size would refuse or warn of, before there is a set of them.
+pub(crate) async fn preview_restore(
+    cx: &RunContext,
+    options: &RestoreEtcdOptions,
+    (version, size): (Option<EtcdVersion>, u64),
+) -> Result<Vec<String>, StepFailure> {
+    let remotes = status::remotes(&cx.site).await;
+    let chosen = choose_hosts::choose_hosts(cx, options, (None, version), &remotes).await?;
+    let machines = Vec::from_iter(chosen.hosts.into_iter().map(|host| host.machine));
+    plan::machines(&machines, version, size)?;
+    let mut notes = vec![format!(
+        "the control plane and all kubelets are restarted, and the new etcd cluster will have {}",
+        count_of(machines.len(), "member")
+    )];
+    if !machines.iter().all(|machine| machine.bumps) {
+        notes.push("the etcd tools on the hosts are older than 3.5.13: clients that connect before the control plane starts may see stale data".to_owned());
+    }
+    notes.extend(plan::describe_members(machines.len(), &options.overrides));
+    notes.extend(chosen.notes);
+    notes.extend(connect_planes(&cx.site).await?.1);
+    Ok(notes)
+}
+
+/// Old data on one host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OldData {
+    pub host: String,
+    pub path: String,
+    /// Bytes on the disk.
+    pub size: u64,
+}
+
+/// Old data that restores have left on the hosts of the group. Refused while any host can't be looked at, or the cluster
+/// isn't well: then they may still be needed.
+pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
+    let (etcd, closed) = status::open(site).await?;
+    if let Some((host, why)) = closed.first() {
+        return Err(StepFailure::new(format!("{host} can't be checked: {why}")));
+    }
+    let view = etcd.cluster_view().await?;
+    if let Some(unwell) = view.members.iter().find(|seen| !seen.healthy()) {
+        return Err(StepFailure::new(format!(
+            "{} is not healthy, so the old data is kept: it may still be needed",
+            unwell.member.label()
+        ))
+        .hint("check the members: kopsrun etcd status"));
+    }
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let found = join_all(group.iter().map(|name| async move {
+        let remote = site.host(name).await?;
+        let found = member_host::list_old_data(&remote).await?;
+        let aside = |(path, size)| OldData {
+            host: name.to_string(),
+            path,
+            size,
+        };
+        Ok::<_, StepFailure>(found.into_iter().map(aside).collect::<Vec<_>>())
+    }))
+    .await;
+    let all: Vec<Vec<OldData>> = found.into_iter().collect::<Result<_, StepFailure>>()?;
+    Ok(all.into_iter().flatten().collect())
+}
+
+/// Remove old data: from here on there is no way back to them.
+pub async fn commit(
+    site: &ClusterSite,
+    asides: &[OldData],
+    holder: &LockHolder,
+) -> Result<(), StepFailure> {
+    let _lock = lock_machines(site, holder)
+        .await
+        .map_err(|error| StepFailure::new(error.to_string()))?;
+    for aside in asides {
+        let remote = site.host(&aside.host).await?;
+        let args = serde_json::json!({ "path": aside.path, "state": "absent" });
+        remote
+            .run(remote.task("file", args), indexmap::IndexMap::new())
+            .await?;
+    }
+    Ok(())
+}

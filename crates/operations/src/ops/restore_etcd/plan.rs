@@ -1,0 +1,353 @@
+//! Whether a restore is the right thing, and what it will do. Pure.
+
+use super::facts::{RestoreFacts, RestoreIntent, RestoreOverrides};
+use crate::engine::StepFailure;
+use crate::facts::etcd::etcd_service::no_kubelet;
+use crate::facts::etcd::member_host::RestoreMachine;
+use crate::wording::count_of;
+use constcat::concat;
+use kopsrun_cluster::etcd::quorum::quorum;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
+
+/// How far etcd's tool raises the revision: further than any cluster can have gone since it was seen. Raft's index says nothing of
+/// that, because it begins anew with each restore. <https://etcd.io/docs/v3.5/op-guide/recovery/#restoring-with-revision-bump>
+const BEYOND: i64 = 1_000_000_000;
+/// And at least so far for each second of the clock, which is more than etcd writes. So the next restore goes further in any case, also of
+/// the same set, and by somebody who knows nothing of this one.
+const A_SECOND: i64 = 1_000;
+/// How far the revision is raised by writing, where etcd's tool can't: beyond what was seen, by at least this…
+const MARGIN: i64 = 1_000;
+/// …and at most this, because each costs a write.
+const MOST: i64 = 200_000;
+
+/// More writes than that take longer than anybody waits.
+const WRITES: i64 = 5_000_000;
+
+/// What will be done, and what a person has to know first.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestorePlan {
+    pub intent: RestoreIntent,
+    pub notes: Vec<String>,
+    /// The new cluster serves already: an earlier try came so far.
+    pub running: bool,
+    /// Hosts that have lost the member since that was restored there, or got another one.
+    pub left: Vec<String>,
+}
+
+/// Judge. `token` is for a restore that nobody has begun yet.
+pub fn plan(
+    facts: &RestoreFacts,
+    overrides: &RestoreOverrides,
+    token: &str,
+) -> Result<RestorePlan, StepFailure> {
+    let ours = facts
+        .earlier
+        .as_ref()
+        .filter(|intent| same_intent(intent, facts));
+    let serves = |intent: &&RestoreIntent| {
+        let now = facts.quorum.as_ref();
+        now.is_some_and(|now| now.cluster_id == intent.cluster_id())
+    };
+    if let Some(intent) = ours.filter(serves) {
+        return Ok(resume_plan(facts, intent));
+    }
+    gates(facts, overrides)?;
+    // What is left of a cluster that was at work isn't mixed with the backup: it gets ids of its own again.
+    let intent = match ours.filter(|_| !facts.served) {
+        Some(intent) => intent.clone(),
+        None => decide(facts, token),
+    };
+    if intent.bump.is_none() && intent.revision - facts.set_revision > WRITES {
+        return Err(StepFailure::new(format!(
+            "the revision can't be raised above its last value {}: the etcd tools on the hosts are older than 3.5.13",
+            facts.seen_revision
+        ))
+        .hint("give a directory on the controller with a newer etcd and etcdutl: --programs DIR"));
+    }
+    Ok(RestorePlan {
+        notes: notes(facts, &intent, overrides),
+        intent,
+        running: false,
+        left: Vec::new(),
+    })
+}
+
+/// The new cluster serves, so what lies on the hosts may have been written since: nothing is stopped or moved any more.
+fn resume_plan(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
+    let is_there = |machine: &RestoreMachine| {
+        let data = machine.data;
+        data.is_some_and(|data| intent.is_restored_member(&machine.place, data))
+    };
+    let gone = facts.machines.iter().filter(|machine| !is_there(machine));
+    let left: Vec<String> = gone.map(|machine| machine.place.host.clone()).collect();
+    let mut notes = vec![format!(
+        "the restored cluster (id {:x}) is already running, so its data is not touched again",
+        intent.cluster_id()
+    )];
+    notes.extend(
+        left.iter()
+            .map(|host| format!("{host} no longer has the restored member and is left unchanged; if it has no working member: \
+                kopsrun replace-node {host}")),
+    );
+    RestorePlan {
+        intent: intent.clone(),
+        notes,
+        running: true,
+        left,
+    }
+}
+
+/// The earlier try was for this set and these members.
+fn same_intent(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
+    intent.set == facts.set
+        && intent
+            .members
+            .iter()
+            .eq(facts.machines.iter().map(|m| &m.place))
+}
+
+/// How an etcd makes room that isn't worth keeping.
+const STOP: &str = concat!(
+    "stop it (systemctl stop etcd; static pod: move ",
+    MANIFESTS,
+    "/etcd.yaml to ",
+    MANIFESTS_ASIDE,
+    "/), then run this command again. Its data will be moved aside, as on the other hosts"
+);
+
+fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
+    if let Some(now) = &facts.quorum {
+        let failure = StepFailure::new(format!(
+            "etcd has quorum: {} of {} voters are healthy. A restore would lose everything written since the backup",
+            now.healthy, now.voters
+        ));
+        if now.voters < facts.machines.len() && Some(now.cluster_id) != facts.set_cluster {
+            return Err(StepFailure::new(format!(
+                "the running etcd is not the cluster that was backed up: {} of {} voters are healthy, cluster id {:x}",
+                now.healthy, now.voters, now.cluster_id
+            ))
+            .hint("a member that lost its disk may have started a new cluster; check: kopsrun etcd status")
+            .hint(STOP));
+        }
+        // A revision never falls while the data stay.
+        if let Some((revision, keys)) = now.has
+            && revision < facts.set_revision
+            && facts.foreign.is_none()
+        {
+            return Err(StepFailure::new(format!("the running etcd has restarted empty or from older data: it has {} at revision {revision}, but {} has \
+                 {} at revision {}", count_of(keys, "key"), facts.set, count_of(facts.set_keys, "key"), facts.set_revision))
+            .hint("if this etcd is in use, a restore would lose everything written to it; check: kopsrun etcd status")
+            .hint(format!(
+                "if it lost its disk and started empty: {STOP}"
+            )));
+        }
+        return Err(match now.unwell.as_slice() {
+            [] => {
+                failure.hint("there is nothing to restore; to see the members: kopsrun etcd status")
+            }
+            unwell => unwell.iter().fold(failure, |f, member| {
+                f.hint(format!(
+                    "replace the unhealthy member {member} instead: kopsrun replace-node NODE"
+                ))
+            }),
+        });
+    }
+    check_cluster_identity(facts, overrides)?;
+    who_may_run(facts, overrides)?;
+    machines(&facts.machines, facts.set_version, facts.set_size)
+}
+
+fn check_cluster_identity(
+    facts: &RestoreFacts,
+    overrides: &RestoreOverrides,
+) -> Result<(), StepFailure> {
+    if let Some(why) = facts.foreign.as_ref().filter(|_| !overrides.other_cluster) {
+        return Err(
+            StepFailure::new(format!("{} is from another cluster: {why}", facts.set)).hint(
+                "to restore it anyway (existing certificates are not replaced): --other-cluster",
+            ),
+        );
+    }
+    if !facts.verified && !overrides.unverified {
+        return Err(StepFailure::new(format!(
+            "{} is not verified: etcd may fail to start from it",
+            facts.set
+        ))
+        .hint(format!(
+            "verify it first: kopsrun backup drill {}",
+            facts.set
+        ))
+        .hint("or accept the risk: --unverified"));
+    }
+    Ok(())
+}
+
+/// Nobody may run who still believes in the old cluster.
+fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
+    let closed = facts
+        .closed
+        .iter()
+        .find(|(host, _)| !overrides.fenced.contains(host));
+    if let Some((host, why)) = closed {
+        return Err(StepFailure::new(format!(
+            "{host} is unreachable, and its etcd may still be running: {why}"
+        ))
+        .hint("two clusters at the same addresses would destroy each other's data")
+        .hint(format!(
+            "bring it back, or power it off and confirm that: --fenced {host}"
+        )));
+    }
+    let stranger = facts
+        .strangers
+        .iter()
+        .find(|member| !overrides.fenced.contains(member));
+    if let Some(member) = stranger {
+        return Err(StepFailure::new(format!(
+            "etcd member {member} of the backed-up cluster is on no host of the inventory, and may still be running"
+        ))
+        .hint(format!(
+            "add its host to the group 'etcd', or confirm that it is powered off: --fenced {member}"
+        )));
+    }
+    match facts.machines.is_empty() {
+        true => Err(StepFailure::new("no host is left to restore on")),
+        false => Ok(()),
+    }
+}
+
+/// Whether data of this version and size can be restored on them.
+pub(super) fn machines(
+    machines: &[RestoreMachine],
+    of: Option<EtcdVersion>,
+    size: u64,
+) -> Result<(), StepFailure> {
+    for machine in machines {
+        let host = &machine.place.host;
+        if !machine.can_run {
+            return Err(no_kubelet(host));
+        }
+        let fits = |version| of.is_none_or(|of| EtcdVersion::can_start_from(version, of));
+        match machine.version {
+            None => {
+                return Err(StepFailure::new(format!(
+                    "{host} has no etcd with etcdutl (or etcdctl before 3.6), and no other host can provide them"
+                ))
+                .hint("give a directory on the controller with these binaries: --programs DIR"));
+            }
+            Some(version) if !fits(version) => {
+                return Err(StepFailure::new(format!(
+                    "{host} has etcd {version}, which can't start from data written by etcd {}",
+                    of.map_or_else(String::new, |v| v.to_string())
+                )));
+            }
+            Some(_) => {}
+        }
+        // The snapshot and the database that is made of it.
+        let needed = size * 2 + (64 << 20);
+        if machine.free.is_some_and(|free| free < needed) {
+            return Err(StepFailure::new(format!(
+                "{host} has {} MiB free for the etcd data directory, but needs {} MiB",
+                machine.free.unwrap_or_default() >> 20,
+                needed >> 20
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
+    let all = facts
+        .machines
+        .iter()
+        .all(|machine: &RestoreMachine| machine.bumps);
+    let (bump, revision) = match all {
+        true => {
+            let seen = facts.seen_revision.max(facts.set_revision);
+            let revision = raised_revision(seen, facts.clock);
+            let bump = revision.saturating_sub(facts.set_revision);
+            (Some(bump.unsigned_abs()), revision)
+        }
+        false => {
+            // Every write takes an entry of raft's log, so since the last restore the revision grew by no more than the log.
+            let index = i64::try_from(facts.raft_index).unwrap_or(i64::MAX / 4);
+            let fifth = index.saturating_mul(6) / 5 + 1;
+            let margin = (fifth - facts.seen_revision).clamp(MARGIN, MOST);
+            (None, facts.seen_revision.max(facts.set_revision) + margin)
+        }
+    };
+    RestoreIntent {
+        set: facts.set.clone(),
+        token: token.to_owned(),
+        members: facts.machines.iter().map(|m| m.place.clone()).collect(),
+        bump,
+        revision,
+    }
+}
+
+/// Beyond any revision that a client may have seen. `clock` is in seconds since 1970.
+pub(crate) fn raised_revision(seen: i64, clock: i64) -> i64 {
+    (seen.saturating_add(BEYOND)).max(clock.saturating_mul(A_SECOND))
+}
+
+fn notes(
+    facts: &RestoreFacts,
+    intent: &RestoreIntent,
+    overrides: &RestoreOverrides,
+) -> Vec<String> {
+    let lost = facts.seen_revision - facts.set_revision;
+    let mut notes = vec![match lost {
+        lost if lost > 0 => format!(
+            "LOST: {}, from revision {} in the backup to revision {} ({})",
+            count_of(lost, "change"),
+            facts.set_revision,
+            facts.seen_revision,
+            facts.seen_where
+        ),
+        _ => format!(
+            "no known data loss: the backup has the latest known revision, {} ({})",
+            facts.set_revision, facts.seen_where
+        ),
+    }];
+    notes.push(match intent.bump {
+        Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that watchers resync"),
+        None => format!(
+            "the etcd tools on the hosts are older than 3.5.13, so the revision is raised to {} by dummy writes \
+             before the control plane starts. Clients that connect earlier may see stale data",
+            intent.revision
+        ),
+    });
+    let members = intent.members.len();
+    notes.push(format!(
+        "the new cluster will have {}, a quorum of {} and the id {:x}",
+        count_of(members, "member"),
+        quorum(members),
+        intent.cluster_id()
+    ));
+    notes.extend(describe_members(members, overrides));
+    notes
+}
+
+/// What is true of so many members, whatever data they get.
+pub(super) fn describe_members(members: usize, overrides: &RestoreOverrides) -> Vec<String> {
+    let mut notes = Vec::new();
+    if members.is_multiple_of(2) {
+        notes.push(format!(
+            "{members} members tolerate no more failures than {}",
+            members - 1
+        ));
+    }
+    for host in &overrides.fenced {
+        notes.push(format!(
+            "{host} is left out (--fenced): keep the machine with its old etcd data powered off until that data is erased"
+        ));
+    }
+    notes.push(
+        "existing data is moved aside and kept until you run kopsrun restore commit".to_owned(),
+    );
+    notes
+}
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

@@ -1,0 +1,235 @@
+//! What all steps share.
+
+use super::facts::RestoreIntent;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::etcd::etcd_service::read_instances;
+use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::member_host::{self, RestoreHost};
+use crate::facts::etcd::separate_planes;
+use crate::tools::backup::drill;
+use futures::future::{join_all, try_join_all};
+use indexmap::IndexMap;
+use kopsrun_backup::{BackupSet, KnownCluster, PlainFile};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_language::value::Value;
+use serde_json::{Value as Json, json};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+/// The name of the step file.
+const STEP_FILE: &str = "restore-etcd.yml";
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
+
+/// What all steps share.
+pub(super) struct RestoreContext {
+    pub(super) cx: RunContext,
+    pub(super) set: BackupSet,
+    pub(super) snapshot: PlainFile,
+    pub(super) hosts: Vec<RestoreHost>,
+    /// Control-plane nodes without a member.
+    pub(super) planes: Vec<RemoteHost>,
+    pub(super) intent: RestoreIntent,
+    /// The new cluster served already when this run began.
+    pub(super) running: bool,
+    /// Hosts whose members then weren't those that were restored.
+    pub(super) left: Vec<String>,
+    pub(super) known: Option<KnownCluster>,
+    /// Where etcd for the last drill is looked for.
+    pub(super) programs: drill::DrillPrograms,
+    pub(super) verified: OnceLock<String>,
+}
+
+impl RestoreContext {
+    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
+        let Some(host) = self.hosts.first() else {
+            return Ok(());
+        };
+        for host in &self.hosts {
+            self.vars(host)?;
+        }
+        for part in [
+            "stop",
+            "prepare",
+            "aside",
+            "restore",
+            "start",
+            "control-plane",
+        ] {
+            self.parts()
+                .check(&host.remote.name, part, self.vars(host)?)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn parts(&self) -> StepFileRun<'_> {
+        self.cx.step_file(STEP_FILE)
+    }
+
+    pub(super) async fn run_playbook_tag(
+        &self,
+        host: &RestoreHost,
+        part: &str,
+    ) -> Result<(), StepFailure> {
+        self.parts()
+            .run(&host.remote.name, part, self.vars(host)?)
+            .await
+    }
+
+    /// One part on these hosts at once.
+    pub(super) async fn parts_on(
+        &self,
+        hosts: Vec<&RestoreHost>,
+        part: &str,
+    ) -> Result<(), StepFailure> {
+        let all = join_all(
+            hosts
+                .into_iter()
+                .map(|host| self.run_playbook_tag(host, part)),
+        )
+        .await;
+        all.into_iter().collect()
+    }
+
+    /// One part on all hosts, also on those of the control plane alone.
+    pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), StepFailure> {
+        let (members, planes) = tokio::join!(
+            self.parts_on(self.hosts.iter().collect(), part),
+            separate_planes::run_part(self.parts(), &self.planes, part)
+        );
+        members.and(planes)
+    }
+
+    pub(super) fn all_remotes(&self) -> Vec<RemoteHost> {
+        member_host::all_remotes(&self.hosts, &self.planes)
+    }
+
+    /// What the parts are told. Text from hosts: data, never templated.
+    pub(super) fn vars(&self, host: &RestoreHost) -> Result<IndexMap<String, Value>, StepFailure> {
+        let place = host.place();
+        let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
+        let mut command = vec![
+            host.restorer.clone(),
+            "snapshot".to_owned(),
+            "restore".to_owned(),
+            format!("{restoring}.db"),
+            format!("--name={}", place.member),
+            format!("--initial-cluster={}", self.intent.initial_cluster()),
+            format!("--initial-cluster-token={}", self.intent.token),
+            format!(
+                "--initial-advertise-peer-urls={}",
+                place.peer_urls.join(",")
+            ),
+            format!("--data-dir={restoring}"),
+        ];
+        if let Some(bump) = self.intent.bump {
+            command.push(format!("--bump-revision={bump}"));
+            command.push("--mark-compacted".to_owned());
+        }
+        let programs: Vec<Json> = host
+            .bring
+            .iter()
+            .map(|(src, dest)| json!({ "src": src, "dest": dest }))
+            .collect();
+        let (environment, before) = (self.environment(), host.service.files());
+        let pairs = environment.iter().filter_map(|line| line.split_once('='));
+        let files = host
+            .service
+            .edit_files(&host.remote.name, before.clone(), pairs)?;
+        let manifest = files
+            .first()
+            .filter(|_| host.service.pod)
+            .map_or("", |(_, text)| text);
+        let changed = files
+            .iter()
+            .filter(|file| !host.service.pod && !before.contains(file));
+        let changed: Vec<Json> = changed
+            .map(|(path, text)| json!({ "dest": path, "content": text }))
+            .collect();
+        let known = [
+            ("etcd_programs", json!(programs)),
+            (
+                "etcd_aside",
+                json!(format!("{}/{}", host.data_dir, self.intent.old_data_name())),
+            ),
+            ("etcd_snapshot", json!(self.snapshot.path())),
+            ("etcd_restoring", json!(restoring)),
+            ("etcd_restore_command", json!(command)),
+            ("etcd_files", json!(changed)),
+            ("etcd_manifest", json!(manifest)),
+        ];
+        let mut all = vars(known);
+        all.extend(host.service.vars());
+        Ok(all)
+    }
+
+    /// Settings that name the new cluster. etcd reads them only with an empty directory; people read them always.
+    fn environment(&self) -> [String; 3] {
+        [
+            format!("ETCD_INITIAL_CLUSTER={}", self.intent.initial_cluster()),
+            format!("ETCD_INITIAL_CLUSTER_TOKEN={}", self.intent.token),
+            "ETCD_INITIAL_CLUSTER_STATE=existing".to_owned(),
+        ]
+    }
+
+    pub(super) fn note(&self, level: MessageLevel, text: String) {
+        self.cx.emit(RunEvent::Note {
+            level,
+            text,
+            host: None,
+        });
+    }
+
+    /// Hosts whose members are to serve.
+    pub(super) fn members(&self) -> Vec<&RestoreHost> {
+        let hosts = self.hosts.iter();
+        hosts
+            .filter(|host| !self.left.contains(&host.remote.name))
+            .collect()
+    }
+
+    /// Hosts whose data aren't those of the new cluster yet, and what lies there.
+    pub(super) async fn unrestored_hosts(
+        &self,
+    ) -> Result<Vec<(&RestoreHost, DataDirState)>, StepFailure> {
+        let data = try_join_all(self.hosts.iter().map(RestoreHost::data_now)).await?;
+        let all = self.hosts.iter().zip(data);
+        Ok(all
+            .filter(|(host, data)| !self.intent.is_restored_member(host.place(), *data))
+            .collect())
+    }
+
+    /// Somebody who runs, in words.
+    pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
+        let remotes = self.all_remotes();
+        let found = try_join_all(remotes.iter().map(|remote| read_instances(remote))).await?;
+        for (index, (remote, instances)) in remotes.iter().zip(found).enumerate() {
+            if let Some(what) = member_host::describe_running(&instances, index < self.hosts.len())
+            {
+                return Ok(Some(format!("{what} on {}", remote.name)));
+            }
+        }
+        let ports = join_all(self.hosts.iter().map(RestoreHost::open_ports)).await;
+        Ok(ports
+            .into_iter()
+            .flatten()
+            .next()
+            .map(|url| format!("a process is listening at {url}")))
+    }
+
+    /// Where a person looks when etcd doesn't start or end.
+    pub(super) fn advice(&self) -> String {
+        let host = self.hosts.first();
+        host.map(|host| host.service.advice()).unwrap_or_default()
+    }
+
+    pub(super) async fn must_be_stopped(&self) -> Result<(), StepFailure> {
+        match self.still_running().await? {
+            Some(who) => Err(StepFailure::new(format!(
+                "{who}, although it was stopped earlier"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

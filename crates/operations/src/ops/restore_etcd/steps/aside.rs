@@ -1,0 +1,55 @@
+//! Old data are kept, out of the way.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::ops::restore_etcd::restore_context::RestoreContext;
+use futures::future::join_all;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "rename 'member' to 'member.before-RUN' in each data directory; nothing is deleted";
+    StepDefinition::new("aside", check, run)
+        .title("Move the existing etcd data aside")
+        .sentence(sentence)
+        .undo(undo)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let left = work.unrestored_hosts().await?;
+    Ok(
+        match left.iter().find(|(_, data)| *data != DataDirState::None) {
+            Some(_) => StepCheck::Needed,
+            None => StepCheck::Done("no old data is in the way".to_owned()),
+        },
+    )
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    work.must_be_stopped().await?;
+    let behind = work.unrestored_hosts().await?;
+    let old = behind
+        .into_iter()
+        .filter(|(_, data)| *data != DataDirState::None);
+    work.parts_on(old.map(|(host, _)| host).collect(), "aside")
+        .await
+}
+
+/// Whatever lies in their place makes room for the data that were there, and is kept.
+async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
+    work.must_be_stopped().await?;
+    let all = join_all(work.hosts.iter().map(|host| put_back(work, host))).await;
+    all.into_iter().collect::<Result<(), _>>()?;
+    Ok("the old data is back in place".to_owned())
+}
+
+/// A host that had no data doesn't keep the restored ones either: they would pass for the newest of the cluster.
+async fn put_back(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+    let data = host.data_now().await?;
+    let is_restored = work.intent.is_restored_member(host.place(), data);
+    let mut all = work.vars(host)?;
+    all.extend(vars([("etcd_is_restored", is_restored.into())]));
+    work.parts().run(&host.remote.name, "back", all).await
+}

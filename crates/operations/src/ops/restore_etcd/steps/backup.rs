@@ -1,0 +1,54 @@
+//! The restored cluster has a backup of its own.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::ops::restore_etcd::restore_context::RestoreContext;
+use crate::tools::backup as sets;
+use crate::tools::backup::drill;
+use kopsrun_backup::BackupSet;
+use kopsrun_journal::MessageLevel;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "take the first backup set with the new cluster id; older sets still belong to this cluster";
+    StepDefinition::new("backup", check, run)
+        .title("Take a new backup and verify it")
+        .sentence(sentence)
+}
+
+/// A set of the new cluster.
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let id = format!("{:x}", work.intent.cluster_id());
+    let found = kopsrun_backup::list(&work.cx.site.backups)?.sets;
+    let of_it = |set: &BackupSet| {
+        let snapshot = set.manifest.snapshot.as_ref();
+        snapshot.is_some_and(|s| s.cluster_id == id)
+    };
+    Ok(match found.into_iter().rfind(of_it) {
+        Some(set) if set.mark().is_some() => {
+            StepCheck::Done(format!("{} is VERIFIED", set.manifest.set))
+        }
+        Some(set) => StepCheck::Done(format!("{} created, not verified", set.manifest.set)),
+        None => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    let seal = sets::safety_set::choose_encryption(&work.cx.site, &work.cx)?;
+    let create = sets::CreateBackupOptions {
+        hosts: work
+            .hosts
+            .iter()
+            .map(|host| host.remote.name.clone())
+            .collect(),
+        more: Vec::new(),
+        seal,
+    };
+    let set = sets::create(&work.cx.site, &create, &work.cx).await?;
+    if let Err(why) = drill::drill(&work.cx.site, &set, &work.programs, &work.cx).await {
+        work.note(
+            MessageLevel::Warning,
+            format!("{} is not verified: {}", set.manifest.set, why.message),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,24 @@
+//! What was stopped with etcd runs again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::member_host;
+use crate::ops::restore_etcd::restore_context::RestoreContext;
+use crate::steps::supervise;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "put the manifests back, start the services, and wait until the API servers are ready";
+    StepDefinition::new("control-plane", check, run)
+        .title("Start the control plane")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    member_host::check_control_plane(&work.all_remotes()).await
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    work.run_part_everywhere("control-plane").await?;
+    supervise::start_control_planes(&work.all_remotes(), work.cx.wait()).await
+}

@@ -1,0 +1,171 @@
+//! Machines get what they lack.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::certs::etcd_files::named_paths;
+use crate::facts::copy_binary::SHA256;
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::ops::restore_etcd::restore_context::RestoreContext;
+use crate::wording::count_of;
+use kopsrun_backup::RestoreOptions;
+use kopsrun_backup::archive::digest;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::quote;
+use kopsrun_journal::{MessageLevel, NullSink};
+use std::collections::BTreeMap;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "install missing binaries, users, certificates, settings and the etcd service, from another host and from the backup set";
+    StepDefinition::new("prepare", check, run)
+        .title("Install missing etcd binaries and files")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let hosts = hosts_to_prepare(work).await?;
+    if hosts.is_empty() {
+        return Ok(StepCheck::Done(
+            "all hosts already have the restored data".to_owned(),
+        ));
+    }
+    for host in hosts {
+        if let Some(what) = missing_prerequisite(host).await? {
+            work.note(
+                MessageLevel::Info,
+                format!("{} lacks {what}", host.remote.name),
+            );
+            return Ok(StepCheck::Needed);
+        }
+    }
+    Ok(StepCheck::Done(
+        "binaries, settings and certificates in place".to_owned(),
+    ))
+}
+
+/// The machine, then what the set holds of it.
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    let mut lacking = Vec::new();
+    for host in hosts_to_prepare(work).await? {
+        if missing_prerequisite(host).await?.is_some() {
+            lacking.push(host);
+        }
+    }
+    for host in &lacking {
+        // Certificates that are there may be newer than those of the set.
+        if host.bare || lacks_certificates(host).await? {
+            files_of_set(work, host).await?;
+        }
+    }
+    work.parts_on(lacking, "prepare").await
+}
+
+/// A host with the new data was prepared before. If it got the program that restores once more, nothing would remove that again.
+async fn hosts_to_prepare(work: &RestoreContext) -> Result<Vec<&RestoreHost>, StepFailure> {
+    let unrestored = work.unrestored_hosts().await?;
+    Ok(unrestored.into_iter().map(|(host, _)| host).collect())
+}
+
+async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
+    use crate::facts::etcd::inspect_machine;
+    let look = inspect_machine::inspect_machine(&host.remote, &host.service).await?;
+    if !look.directory {
+        return Ok(Some("the data directory"));
+    }
+    // The manifest of a pod is written with the new data, its image has the program.
+    if host.service.image().is_none() && look.program.is_none() {
+        return Ok(Some("etcd"));
+    }
+    if !host.service.pod && !look.unit {
+        return Ok(Some("the etcd service"));
+    }
+    let tool = host
+        .remote
+        .script(&format!(
+            "[ -x {} ] && echo yes; exit 0",
+            quote(&host.restorer)
+        ))
+        .await?;
+    if tool.trim() != "yes" {
+        return Ok(Some("the restore tool (etcdutl or etcdctl)"));
+    }
+    for (from, to) in &host.bring {
+        let (sum, _) = digest(from)
+            .map_err(|error| StepFailure::new(format!("{}: {error}", from.display())))?;
+        if !host
+            .remote
+            .script(&format!("{SHA256}; sha256 {}; exit 0", quote(to)))
+            .await?
+            .starts_with(&sum)
+        {
+            return Ok(Some("etcd binaries that match the snapshot version"));
+        }
+    }
+    Ok(lacks_certificates(host).await?.then_some("certificates"))
+}
+
+async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
+    for path in named_paths(&host.settings) {
+        let content = host.remote.read(&path).await;
+        if content
+            .map_err(|e| StepFailure::new(e.to_string()))?
+            .is_none()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
+async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+    let name = &host.remote.name;
+    let Some(archive) = work.set.manifest.member_archive(name) else {
+        return Err(StepFailure::new(format!(
+            "{name} lacks certificates, and backup set {} has no archive of it",
+            work.set.manifest.set
+        )));
+    };
+    work.run_playbook_tag(host, "prepare").await?;
+    let mut only: Vec<String> = kopsrun_backup::PATHS
+        .iter()
+        .map(|&p| p.to_owned())
+        .collect();
+    only.extend(
+        archive
+            .etcd_files
+            .certificates
+            .iter()
+            .map(ToString::to_string),
+    );
+    // An older set has them if it was taken with --path.
+    only.extend(named_paths(&host.settings));
+    // The kubelet would start a pod at once.
+    if host.bare && !host.service.pod {
+        only.extend(host.service.files().into_iter().map(|(path, _)| path));
+    }
+    let options = RestoreOptions {
+        check: false,
+        only,
+        api_server_files: false,
+        // Whose set it is was judged before, by more than the authority.
+        force_ca: true,
+        keys: work.cx.site.backup_keys.clone(),
+    };
+    let written = kopsrun_backup::restore(
+        &work.set,
+        &host.remote,
+        &BTreeMap::new(),
+        &options,
+        &NullSink,
+    )
+    .await
+    .map_err(|halfway| StepFailure::from(halfway.error))?;
+    work.note(
+        MessageLevel::Info,
+        format!(
+            "restored {} from the backup set to {name}",
+            count_of(written.len(), "file")
+        ),
+    );
+    Ok(())
+}

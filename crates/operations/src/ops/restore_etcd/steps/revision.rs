@@ -1,0 +1,63 @@
+//! No client takes the restored past for the present.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use kopsrun_journal::{EventSink, RunEvent};
+use std::time::Instant;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "raise the revision above any that may have been lost, and compact the history before it";
+    StepDefinition::new("revision", check, run)
+        .title("Raise the etcd revision so watchers resync")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let etcd = work.etcd().await?;
+    let revision = etcd.revision().await?;
+    if revision < work.intent.revision {
+        return match work.intent.bump {
+            Some(_) => Err(StepFailure::new(format!(
+                "the revision is {revision}, but the restore tool should have raised it to {}",
+                work.intent.revision
+            ))),
+            None => Ok(StepCheck::Needed),
+        };
+    }
+    let past = set_revision(work);
+    Ok(match etcd.is_compacted(past).await? {
+        true => StepCheck::Done(format!("revision {revision}, revision {past} is compacted")),
+        false => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    let etcd = work.etcd().await?;
+    let told = std::sync::Mutex::new(Instant::now());
+    let progress = |done: u64, total: u64| {
+        let mut told = told
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        if told.elapsed() > PAUSE {
+            *told = Instant::now();
+            work.cx.emit(RunEvent::Progress {
+                step: Some("revision".to_owned()),
+                text: format!("{done} of {total} writes"),
+                done: Some(done),
+                total: Some(total),
+            });
+        }
+    };
+    if etcd.revision().await? < work.intent.revision {
+        etcd.raise_revision(work.intent.revision, &progress).await?;
+    }
+    // The last revision itself stays: etcd 3.4 gives no hash of data that are compacted to their end.
+    Ok(etcd.compact(work.intent.revision - 1).await?)
+}
+
+fn set_revision(work: &RestoreContext) -> i64 {
+    let snapshot = work.set.manifest.snapshot.as_ref();
+    snapshot.map_or(0, |s| s.summary.revision)
+}

@@ -1,0 +1,57 @@
+//! The new cluster forms. What others write from then on can't be taken back.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use crate::wording::count_of;
+use futures::future::try_join_all;
+use std::time::Duration;
+
+/// How long the members may take to find each other.
+const FORMING: Duration = Duration::from_secs(300);
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "start all members and wait until each answers a linearizable read with its new id";
+    StepDefinition::new("start", check, run)
+        .title("Start all etcd members together")
+        .sentence(sentence)
+        .point_of_no_return()
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let members = work.members();
+    let running = members.iter().copied().map(RestoreHost::may_run_etcd);
+    let running = try_join_all(running).await?;
+    if running.contains(&false) {
+        return Ok(StepCheck::Needed);
+    }
+    let healthy = format!("{} healthy", count_of(members.len(), "member"));
+    Ok(StepCheck::done_if(
+        work.view_if_formed().await.is_ok(),
+        healthy,
+    ))
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    // Together: none of them is ready before there is a majority.
+    work.parts_on(work.members(), "start").await?;
+    let look = async || {
+        let Err(why) = work.view_if_formed().await else {
+            return Ok(Ok(()));
+        };
+        Ok(Err(why))
+    };
+    let late = |why| {
+        StepFailure::new(format!(
+            "the etcd cluster didn't form within {} s: {why}",
+            FORMING.as_secs()
+        ))
+        .hint(work.advice())
+    };
+    work.cx
+        .wait()
+        .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
+        .await
+}

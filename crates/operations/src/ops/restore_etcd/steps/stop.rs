@@ -1,0 +1,82 @@
+//! Nobody runs who believes in the old cluster.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::machine::read_machine;
+use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use crate::steps::supervise;
+use futures::future::try_join_all;
+use std::time::Duration;
+
+/// How long processes may take to end once nothing starts them any more.
+const ENDING: Duration = Duration::from_secs(180);
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "stop and disable the API server, controller manager, scheduler and etcd (static pods or services), \
+         then check that no process runs and no port answers";
+    StepDefinition::new("stop", check, run)
+        .title("Stop etcd and the control plane on all hosts")
+        .sentence(sentence)
+        .undo(undo)
+}
+
+/// Who runs that has to be stopped: everybody, until all data are the new cluster's.
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    if work.unrestored_hosts().await?.is_empty() {
+        return Ok(StepCheck::Done(
+            "all hosts already have the restored data".to_owned(),
+        ));
+    }
+    Ok(match work.still_running().await? {
+        Some(_) => StepCheck::Needed,
+        None => StepCheck::Done("no process runs, no port answers".to_owned()),
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    work.run_part_everywhere("stop").await?;
+    let remotes = work.all_remotes();
+    let look = async || {
+        try_join_all(remotes.iter().map(|remote| async move {
+            supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
+        }))
+        .await?;
+        Ok(work.still_running().await?.map_or(Ok(()), Err))
+    };
+    let late = |who| {
+        StepFailure::new(format!("{who} {} s after it was stopped", ENDING.as_secs()))
+            .hint("stop it manually: two clusters at the same address destroy each other's data")
+            .hint(work.advice())
+    };
+    work.cx
+        .wait()
+        .until(
+            "etcd and the control plane to stop",
+            (PAUSE, ENDING),
+            look,
+            late,
+        )
+        .await
+}
+
+/// Start again what ran; only with the old data in place.
+async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
+    let data = try_join_all(work.hosts.iter().map(RestoreHost::data_now)).await?;
+    let old: Vec<&RestoreHost> = work
+        .hosts
+        .iter()
+        .zip(data)
+        .filter(|(host, data)| {
+            matches!(data, DataDirState::Of(_))
+                && !work.intent.is_restored_member(host.place(), *data)
+        })
+        .map(|(host, _)| host)
+        .collect();
+    let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
+    let told = format!("etcd started again on: {}", names.join(", "));
+    work.parts_on(old, "start").await?;
+    work.run_part_everywhere("control-plane").await?;
+    Ok(told)
+}

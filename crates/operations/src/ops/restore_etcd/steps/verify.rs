@@ -1,0 +1,86 @@
+//! The proof: all members serve the data of the set.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::ops::restore_etcd::restore_context::RestoreContext;
+use crate::wording::count_of;
+use jiff::Timestamp;
+use kopsrun_backup::{KnownCluster, KnownClusters};
+use kopsrun_cluster::ClusterView;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "check that all members have the same hash, and at least as many keys as the backup set";
+    StepDefinition::new("verify", check, run)
+        .title("Verify the etcd cluster")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let told = work.verified.get();
+    Ok(told.cloned().map_or(StepCheck::Needed, StepCheck::Done))
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    let (etcd, view) = work.view_if_formed().await.map_err(StepFailure::new)?;
+    etcd.disarm_former_members().await?;
+    let healthy = view.members.iter().filter(|seen| seen.healthy());
+    let members: Vec<_> = healthy.map(|seen| seen.member.clone()).collect();
+    let (revision, same) = etcd.compare_hashes(&members).await?;
+    if !same {
+        return Err(StepFailure::new(format!(
+            "the members don't have the same data at revision {revision}"
+        )));
+    }
+    let (_, keys) = etcd.count().await?;
+    let wanted = work.set.manifest.snapshot.as_ref().map(|s| s.summary.keys);
+    let sentence = format!(
+        "{} with the same {} at revision {revision} (the backup has {})",
+        count_of(members.len(), "member"),
+        count_of(keys, "key"),
+        wanted.unwrap_or_default()
+    );
+    // Nobody but kopsrun has written since, unless a try before this one has started it.
+    if !work.running && wanted.is_some_and(|wanted| keys < wanted) {
+        return Err(StepFailure::new(sentence));
+    }
+    remember(work, &view)?;
+    etcd.check_writes().await?;
+    work.verified.get_or_init(|| sentence);
+    Ok(())
+}
+
+/// The cluster has a new id from now on, and its sets from before are still its own.
+fn remember(work: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure> {
+    let id = format!("{:x}", view.cluster_id);
+    let manifest = &work.set.manifest;
+    // What was seen of it since an earlier try is newer than the set.
+    let seen = work.known.as_ref().map(|seen| &seen.fingerprint);
+    let seen = seen.filter(|print| print.etcd_cluster_id == id);
+    let print = seen.or(manifest.cluster.as_ref());
+    let mut fingerprint = print.cloned().unwrap_or_default();
+    fingerprint.etcd_cluster_id.clone_from(&id);
+    let mut earlier = work
+        .known
+        .as_ref()
+        .map(|seen| seen.earlier.clone())
+        .unwrap_or_default();
+    earlier.extend(
+        work.known
+            .iter()
+            .map(|s| s.fingerprint.etcd_cluster_id.clone()),
+    );
+    earlier.extend(manifest.snapshot.iter().map(|s| s.cluster_id.clone()));
+    earlier.remove(&id);
+    let status = || view.members.iter().filter_map(|s| s.status.as_ref());
+    let now = KnownCluster {
+        at: Timestamp::now(),
+        fingerprint,
+        earlier,
+        revision: status().map(|s| s.revision).max().unwrap_or_default(),
+        raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
+    };
+    let mut known = KnownClusters::read(&work.cx.site.backups)?;
+    known.0.insert(work.cx.site.cluster.clone(), now);
+    Ok(known.write(&work.cx.site.backups)?)
+}

@@ -1,0 +1,110 @@
+//! Start the members of a stopped etcd together: none of them serves before there is a majority, so one after the other
+//! would wait for ever.
+
+mod collect_facts;
+mod steps;
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::tagged_playbook::StepFileRun;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::{separate_planes, status};
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_journal::EventSink;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "etcd coldstart";
+const STEP_FILE: &str = "restore-etcd.yml";
+
+/// It has no options.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ColdstartOptions {}
+
+impl Operation for ColdstartOptions {
+    type Facts = Arc<ColdstartContext>;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (hosts, mut notes) = collect_facts::hosts_with_data(&cx.site).await?;
+        let (planes, unreached) = separate_planes::connect(&cx.site).await;
+        notes.extend(
+            unreached
+                .iter()
+                .map(|name| format!("control-plane node {name} is unreachable and is left out")),
+        );
+        let names: Vec<String> = hosts.iter().map(|host| host.remote.name.clone()).collect();
+        notes.insert(
+            0,
+            format!("hosts with this cluster's etcd data: {}", names.join(", ")),
+        );
+        Ok(Arc::new(ColdstartContext {
+            cx: cx.clone(),
+            hosts,
+            planes,
+            notes,
+        }))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let part = PlanPart::new(facts.notes.clone(), steps::steps(facts));
+        Ok(OperationPlan::new("Start all etcd members together", part))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let voters = if ended.is_done() {
+            facts.describe_voters().await
+        } else {
+            None
+        };
+        let done = OperationReport::done(voters.unwrap_or_default());
+        Ok(ended.into_report(cx, done, "no data was changed"))
+    }
+}
+
+pub(crate) struct ColdstartContext {
+    notes: Vec<String>,
+    cx: RunContext,
+    hosts: Vec<RestoreHost>,
+    /// Control-plane nodes without a member.
+    planes: Vec<RemoteHost>,
+}
+
+impl ColdstartContext {
+    fn step_file(&self) -> StepFileRun<'_> {
+        self.cx.step_file(STEP_FILE)
+    }
+
+    async fn parts(&self, part: &str) -> Result<(), StepFailure> {
+        let parts = self.step_file();
+        let all = self.hosts.iter();
+        let all = all.map(|host| parts.run(&host.remote.name, part, host.service.vars()));
+        join_all(all).await.into_iter().collect()
+    }
+
+    async fn describe_voters(&self) -> Option<String> {
+        let (etcd, _) = status::open(&self.cx.site).await.ok()?;
+        let view = etcd.cluster_view().await.ok()?;
+        for seen in view.members.iter().filter(|seen| !seen.healthy()) {
+            self.cx
+                .warn(None, format!("{} is not healthy", seen.member.label()));
+        }
+        let voters = view.voters();
+        Some(format!(
+            "{} of {} voters are healthy, {} more may fail",
+            voters.healthy,
+            voters.total,
+            voters.tolerance()
+        ))
+    }
+}

@@ -1,0 +1,25 @@
+//! What has stopped for lack of etcd runs again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::member_host;
+use crate::facts::etcd::separate_planes;
+use crate::ops::start_etcd::ColdstartContext;
+use crate::steps::supervise;
+
+pub(super) fn step() -> StepDefinition<ColdstartContext> {
+    StepDefinition::new("control-plane", check, run)
+        .title("Start the control plane")
+        .sentence("start stopped control-plane components and wait until every API server is ready")
+}
+
+async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    member_host::check_control_plane(&member_host::all_remotes(&work.hosts, &work.planes)).await
+}
+
+async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
+    work.parts("control-plane").await?;
+    separate_planes::run_part(work.step_file(), &work.planes, "control-plane").await?;
+    let remotes = member_host::all_remotes(&work.hosts, &work.planes);
+    supervise::start_control_planes(&remotes, work.cx.wait()).await
+}

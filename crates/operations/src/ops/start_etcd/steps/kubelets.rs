@@ -1,0 +1,32 @@
+//! Kubelets that have stopped run again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::kubelet;
+use crate::ops::start_etcd::ColdstartContext;
+use futures::future::try_join_all;
+
+pub(super) fn step() -> StepDefinition<ColdstartContext> {
+    StepDefinition::new("kubelets", check, run)
+        .title("Start stopped kubelets")
+        .sentence("start the kubelet on every reachable node where it is enabled but not running")
+}
+
+async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    let stopped = kubelet::find_stopped(&work.cx.site).await;
+    Ok(StepCheck::done_if(
+        stopped.is_empty(),
+        "no enabled kubelet is stopped",
+    ))
+}
+
+async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
+    let stopped = kubelet::find_stopped(&work.cx.site).await;
+    try_join_all(
+        stopped
+            .iter()
+            .map(|(remote, unit)| remote.control_unit("start", unit)),
+    )
+    .await?;
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! No member serves before there is a majority, so all start at once.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::status;
+use crate::ops::start_etcd::ColdstartContext;
+use crate::wording::count_of;
+use futures::future::try_join_all;
+use std::time::Duration;
+
+/// How long the members may take to find each other.
+const FORMING: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) fn step() -> StepDefinition<ColdstartContext> {
+    StepDefinition::new("start", check, run)
+        .title("Start all etcd members together")
+        .sentence("start and enable etcd on all hosts with data, then wait for quorum")
+}
+
+/// Why it doesn't serve yet; none: all that were started do.
+async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
+    let view = match status::open(&work.cx.site).await {
+        Ok((etcd, _)) => match etcd.cluster_view().await {
+            Ok(view) => view,
+            Err(error) => return Some(error.to_string()),
+        },
+        Err(why) => return Some(why.message),
+    };
+    let voters = view.voters();
+    if view.stale || view.leader.is_none() || !voters.has_quorum() {
+        return Some(format!(
+            "{} of {} voters are healthy, {} are needed",
+            voters.healthy,
+            voters.total,
+            voters.quorum()
+        ));
+    }
+    let started = |urls: Vec<String>| {
+        let mut seen = view.members.iter();
+        seen.find(|s| s.member.peer_urls.iter().any(|url| urls.contains(url)))
+            .is_none_or(|s| s.healthy() || s.member.learner)
+    };
+    let late = work
+        .hosts
+        .iter()
+        .find(|host| !started(host.settings.peer_urls()))?;
+    Some(format!("{} is not healthy yet", late.remote.name))
+}
+
+async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    let running = try_join_all(work.hosts.iter().map(RestoreHost::may_run_etcd)).await?;
+    if running.contains(&false) {
+        return Ok(StepCheck::Needed);
+    }
+    Ok(match why_not_formed(work).await {
+        None => StepCheck::Done(format!("{} healthy", count_of(work.hosts.len(), "member"))),
+        Some(_) => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
+    work.parts("start").await?;
+    let look = async || {
+        let Some(why) = why_not_formed(work).await else {
+            return Ok(Ok(()));
+        };
+        Ok(Err(why))
+    };
+    let late = |why| {
+        StepFailure::new(format!(
+                "the etcd cluster didn't form within {} s: {why}",
+                FORMING.as_secs()
+            ))
+            .hint(work.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
+            .hint("if some members can't start from their data, recover from one that can: kopsrun recover --from NODE")
+    };
+    work.cx
+        .wait()
+        .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
+        .await
+}

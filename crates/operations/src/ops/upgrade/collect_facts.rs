@@ -1,0 +1,169 @@
+//! What there is: versions, places, who leads, and what runs on the nodes that are meant. Changes nothing.
+
+use super::UpgradeOptions;
+use super::kubernetes_change::UpgradeTarget;
+use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
+use super::removed_apis;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::concurrent_maintenance;
+use crate::facts::etcd::status;
+use crate::facts::node::{self, api};
+use crate::steps::drain;
+use crate::steps::maintenance_cordon;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::readiness;
+use crate::steps::rolling::AT_ONCE;
+use crate::steps::rolling::RollingTarget;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) async fn facts(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    options: &UpgradeOptions,
+) -> Result<UpgradeFacts, StepFailure> {
+    let all = kube.nodes().await?;
+    let (etcd, leader) = etcd(site).await;
+    let planes = groups::planes(site);
+    let hosts = site.inventory.hosts();
+    let hosts = hosts.iter().map(ToString::to_string);
+    let hosts: Vec<(String, &str)> = hosts
+        .filter_map(|host| {
+            let node = node::find(site, &all, &host)?;
+            Some((host, node::name(node)))
+        })
+        .collect();
+    let look = |node: Node| {
+        let host = hosts.iter().find(|(_, name)| *name == node::name(&node));
+        let host = host.map_or_else(String::new, |(host, _)| host.clone());
+        let (plane, leads) = (planes.contains(&host), leader.as_ref() == Some(&host));
+        async move {
+            let server = match plane {
+                true => server(site, &host).await,
+                false => None,
+            };
+            let seen = observe_node(&node, host, options)?;
+            if seen.chosen {
+                node::check_inventory_groups(site, &node, &seen.host)?;
+            }
+            Ok::<_, StepFailure>(ObservedNode {
+                plane,
+                leads,
+                fit: seen.fit && (!plane || server.is_some()),
+                // One that can't be asked: a kubelet isn't newer than its API server.
+                server: server.or_else(|| plane.then_some(seen.kubelet)),
+                ..seen
+            })
+        }
+    };
+    let looks = stream::iter(all.clone()).map(look).buffered(AT_ONCE);
+    Ok(UpgradeFacts {
+        nodes: looks.try_collect().await?,
+        etcd,
+        is_begun: all.iter().any(maintenance_cordon::is_held),
+        others_at_work: concurrent_maintenance::find_maintenance(kube, &all).await?,
+    })
+}
+
+/// The version of the API server of this very host.
+pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<EtcdVersion> {
+    let version = api::plane(site, host).await.ok()?.version().await.ok()?;
+    EtcdVersion::parse(&version)
+}
+
+/// What programs still ask for, and won't find any more. Each API server knows of those that have asked it.
+pub(super) async fn removed_api_usage(site: &ClusterSite, to: EtcdVersion) -> Vec<String> {
+    let planes = groups::planes(site);
+    let asked = planes.iter().map(|host| async move {
+        let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
+        Some(removed_apis::parse_removed_apis(&metrics, to))
+    });
+    let found = futures::future::join_all(asked).await;
+    let found: BTreeSet<String> = found.into_iter().flatten().flatten().collect();
+    let told = |what| format!("a client still uses the API {what}, which v{to} no longer serves");
+    found.into_iter().map(told).collect()
+}
+
+fn observe_node(
+    node: &Node,
+    host: String,
+    options: &UpgradeOptions,
+) -> Result<ObservedNode, StepFailure> {
+    let name = node::name(node).to_owned();
+    let told = kubelet_version(node);
+    let kubelet = EtcdVersion::parse(told).ok_or_else(|| {
+        StepFailure::new(format!("{name}: '{told}' is not a valid kubelet version"))
+    })?;
+    Ok(ObservedNode {
+        zone: node::zone(node),
+        serves: drain::takes_pods(node),
+        chosen: options.rolling.hosts.contains(&host),
+        fit: is_ready(node) && !maintenance_cordon::is_held(node),
+        name,
+        host,
+        kubelet,
+        ..ObservedNode::default()
+    })
+}
+
+/// The oldest version among etcd's members, and the host of its leader.
+async fn etcd(site: &ClusterSite) -> (Option<EtcdVersion>, Option<String>) {
+    let Ok((etcd, _)) = status::open(site).await else {
+        return (None, None);
+    };
+    let Ok(view) = etcd.cluster_view().await else {
+        return (None, None);
+    };
+    let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
+    let oldest = statuses
+        .filter_map(|s| EtcdVersion::parse(&s.version))
+        .min();
+    let leader = view.leader.and_then(|id| view.by_id(id));
+    let host = leader.and_then(|leader| {
+        let mut gates = etcd.gates();
+        let gate = gates.find(|gate| gate.settings.name() == Some(leader.member.name.as_str()))?;
+        Some(gate.host_access.host().to_owned())
+    });
+    (oldest, host)
+}
+
+/// The nodes that are worked on, by name, with what has to be there again afterwards.
+pub(super) async fn targets(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    plan: &UpgradePlan,
+) -> Result<BTreeMap<String, UpgradeTarget>, StepFailure> {
+    let looks = plan.nodes().into_iter().cloned().map(|node| async move {
+        site.host(&node.host).await.map_err(|why| {
+            let why = StepFailure::from(why);
+            StepFailure::new(format!("{} is unreachable: {}", node.host, why.message)).hint(
+                format!(
+                    "repair the host, or exclude it: --limit 'all:!{}'",
+                    node.host
+                ),
+            )
+        })?;
+        let target = UpgradeTarget {
+            provisioner: NodeProvisioner::for_upgrade(site, &node.host)?,
+            before: node.kubelet,
+            node: RollingTarget {
+                name: node.name.clone(),
+                host: node.host,
+                is_node: true,
+                plane: node.plane,
+                ready: readiness::ReadinessConditions {
+                    version: String::new(),
+                    drivers: kube.drivers(&node.name).await?,
+                    heartbeat: None,
+                },
+            },
+        };
+        Ok((node.name, target))
+    });
+    let looks: Vec<_> = looks.collect();
+    stream::iter(looks).buffered(AT_ONCE).try_collect().await
+}

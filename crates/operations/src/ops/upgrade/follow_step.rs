@@ -1,0 +1,39 @@
+//! Workers leave a version out, but their kubeadm mustn't: it changes settings only from one minor version to the next
+//! (<https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm>).
+
+use super::provisioner::{SoftwareTarget, UpgradePart};
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
+use crate::steps::maintenance_cordon;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::rolling::RollingContext;
+use crate::wording::count_of;
+use std::sync::Arc;
+
+/// The version, and the hosts.
+type FollowStep = (Arc<RollingContext>, String, Vec<String>);
+
+pub(super) fn step(work: &Arc<RollingContext>, version: &str, hosts: Vec<String>) -> SharedStep {
+    StepDefinition::once(&format!("kubeadm-{version}"), run)
+        .title(format!("Run kubeadm {version} on the other workers"))
+        .sentence(format!(
+            "on the other workers, upgrade only kubeadm to {version}; they are not drained and keep their kubelet version"
+        ))
+        .bind_context(&Arc::new((Arc::clone(work), version.to_owned(), hosts)))
+}
+
+async fn run((work, version, hosts): &FollowStep) -> Result<String, StepFailure> {
+    // A node that an earlier run has left half-way comes after this step.
+    let nodes = work.kube.nodes().await?;
+    let is_begun = nodes.iter().any(maintenance_cordon::is_held);
+    work.can_go_on(&[], is_begun).await?;
+    let software = SoftwareTarget {
+        cx: &work.cx,
+        version,
+        first: false,
+    };
+    NodeProvisioner::Kubeadm
+        .run(UpgradePart::Follow, &hosts.join(","), software)
+        .await?;
+    Ok(format!("on {}", count_of(hosts.len(), "node")))
+}

@@ -1,0 +1,192 @@
+//! What a version of Kubernetes needs of a machine, found before the first node is drained. The rules are in `machine_rules`.
+
+use super::kubernetes_change::UpgradeTarget;
+use super::machine_rules::{self, KubeletMachine};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::machine::{check_node_layout, read_machine};
+use crate::facts::node;
+use crate::steps::provisioner::NodeProvisioner;
+use futures::future::try_join_all;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_safe_types::foreign::HostPath;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Prints a line for each finding, by the kubelet's `$settings`. Flags come without their values, which may be secret: those that kubeadm
+/// has written, and the others that the next kubelet gets.
+const READ: &str = r#"[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1
+grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
+[ ! -e /sys/fs/selinux/enforce ] || echo selinux
+names() { grep -v '^ *#' | grep -oE -e '--[a-z0-9_-]+' | tr _ - | sed "s/^--/$1 /"; }
+kubeadm=/var/lib/kubelet/kubeadm-flags.env
+cat $kubeadm 2>/dev/null | names kubeadm
+{ systemctl cat kubelet; systemctl show kubelet -p EnvironmentFiles --value | sed 's/ (.*//' | grep -vx $kubeadm | xargs -r cat; } 2>/dev/null | names configured
+kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
+toml=/etc/containerd/config.toml
+! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
+! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
+exit 0"#;
+
+/// Notes for the plan. `route`: the versions that the cluster goes through, the goal last.
+///
+/// # Errors
+/// A kubelet wouldn't start.
+pub(super) async fn check(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    nodes: &[Node],
+    targets: &BTreeMap<String, UpgradeTarget>,
+    route: &[EtcdVersion],
+) -> Result<Vec<String>, StepFailure> {
+    // `kubeadm upgrade` writes the kubelet's settings anew, from here.
+    let shared = kube.config_map("kube-system", "kubelet-config").await?;
+    let shared = shared
+        .and_then(|map| map.data?.remove("kubelet"))
+        .unwrap_or_default();
+    let (shared, planes) = (&shared, &groups::planes(site));
+    let read = targets.values().map(|target| async move {
+        let host = target.node.host.as_str();
+        let info = node::find(site, nodes, host)
+            .and_then(|node| node.status.as_ref()?.node_info.clone())
+            .unwrap_or_default();
+        let remote = site.host(host).await?;
+        let machine = read_machine(&remote).await?;
+        // Other playbooks may know other names.
+        if !matches!(
+            target.provisioner,
+            NodeProvisioner::Kubespray(_) | NodeProvisioner::Own(_)
+        ) {
+            check_node_layout(host, &machine, planes.contains(&remote.name))?;
+        }
+        let found = read_findings(&remote, &machine).await?;
+        let has = |finding: &str| found.lines().any(|line| line == finding);
+        let allows_cgroup_v1 = match target.provisioner {
+            NodeProvisioner::Kubeadm => {
+                let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");
+                kubeadm_allows_cgroup_v1(shared, &ignored.unwrap_or_default())
+            }
+            // It writes the setting only during the upgrade to 1.35.
+            NodeProvisioner::Kubespray(_) => (site.variable)(host, "kubelet_fail_cgroup_v1")
+                .map_or(has("cgroup-v1-allowed"), |value| {
+                    value.eq_ignore_ascii_case("false")
+                }),
+            _ => has("cgroup-v1-allowed"),
+        };
+        let kubeadm = found
+            .lines()
+            .find_map(|line| EtcdVersion::parse(line.strip_prefix("kubeadm-version ")?));
+        let containerd = info.container_runtime_version.strip_prefix("containerd://");
+        Ok::<_, StepFailure>(KubeletMachine {
+            host: host.to_owned(),
+            kubelet: target.before,
+            kernel: EtcdVersion::parse(&info.kernel_version),
+            containerd: containerd.and_then(|text| EtcdVersion::parse(text.split('~').next()?)),
+            flags: next_flags(&found, &target.provisioner, route),
+            refuses_cgroups: has("cgroup-v1") && !allows_cgroup_v1,
+            skips_kubeadm: target.provisioner == NodeProvisioner::Kubeadm
+                && kubeadm
+                    .zip(route.first())
+                    .is_some_and(|(own, first)| own.minor < first.minor.saturating_sub(1)),
+            has_selinux: has("selinux"),
+            has_containerd_format_1: has("containerd-format-1"),
+            has_removed_containerd_settings: has("containerd-removed"),
+        })
+    });
+    let goal = route.last().copied().unwrap_or_default();
+    machine_rules::apply(&try_join_all(read).await?, goal)
+}
+
+/// The lines of [`READ`], and those of the kubelet that runs.
+async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<String, StepFailure> {
+    let kubelet = machine.component(ComponentKind::Kubelet);
+    let kubelet = kubelet
+        .map(ComponentState::current_config)
+        .unwrap_or_default();
+    let paths = ["config", "config-dir"].map(|name| kubelet.flag(name));
+    let paths = paths
+        .into_iter()
+        .flatten()
+        .filter(|path| HostPath::new(path).is_some());
+    let settings = quote(&Vec::from_iter(paths).join(" "));
+    let mut lines = vec![
+        remote
+            .script(&format!("settings={settings}; {READ}"))
+            .await?,
+    ];
+    lines.extend(
+        kubelet
+            .flags
+            .iter()
+            .map(|(name, _)| format!("running {name}")),
+    );
+    if kubelet.flag("fail-cgroupv1") == Some("false") {
+        lines.push("cgroup-v1-allowed".to_owned());
+    }
+    Ok(lines.join("\n"))
+}
+
+/// Those that the new kubelet will be started with. Installers take away the flag that they have written: of kubeadm, only 1.35 does.
+fn next_flags(
+    found: &str,
+    provisioner: &NodeProvisioner,
+    route: &[EtcdVersion],
+) -> BTreeSet<String> {
+    const POD_INFRA: &str = "pod-infra-container-image";
+    let is_tidied = route.iter().any(|version| version.minor == 35);
+    let stays = |(origin, flag): &(&str, &str)| match (provisioner, *origin) {
+        (NodeProvisioner::Kubeadm, "kubeadm") => !is_tidied || *flag != POD_INFRA,
+        (NodeProvisioner::Kubeadm, _) => *origin == "configured",
+        (NodeProvisioner::Kubespray(_), _) => *origin == "running" && *flag != POD_INFRA,
+        _ => *origin == "running",
+    };
+    let all = found.lines().filter_map(|line| line.split_once(' '));
+    all.filter(stays).map(|(_, flag)| flag.to_owned()).collect()
+}
+
+/// By the cluster's settings for kubelets, and the preflight errors that are ignored.
+fn kubeadm_allows_cgroup_v1(shared: &str, ignored: &str) -> bool {
+    let mut ignored = ignored.split(|c: char| !c.is_ascii_alphanumeric());
+    shared
+        .lines()
+        .any(|line| line.trim_end() == "failCgroupV1: false")
+        && ignored.any(|name| name == "all" || name.eq_ignore_ascii_case("SystemVerification"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kubeadm_needs_more_than_the_file_of_a_node() {
+        let shared = "kind: KubeletConfiguration\nfailCgroupV1: false\n";
+        assert!(kubeadm_allows_cgroup_v1(
+            shared,
+            "['Swap', 'SystemVerification']"
+        ));
+        assert!(!kubeadm_allows_cgroup_v1(shared, "['Firewalld']"));
+        assert!(!kubeadm_allows_cgroup_v1(
+            "# failCgroupV1: false\n",
+            "['all']"
+        ));
+    }
+
+    #[test]
+    fn only_kubeadm_1_35_takes_its_flag_away() {
+        let found = "running pod-infra-container-image\nkubeadm pod-infra-container-image\nconfigured config\n";
+        let count = |found: &str, versions: &str| {
+            let route: Vec<_> = versions.split(' ').filter_map(EtcdVersion::parse).collect();
+            next_flags(found, &NodeProvisioner::Kubeadm, &route).len()
+        };
+        assert_eq!(count(found, "1.35.1 1.36.0"), 1);
+        assert_eq!(count(found, "1.36.0"), 2);
+        // A run that goes on after 1.35: the old kubelet still runs with it.
+        assert_eq!(
+            count(&found.replace("kubeadm pod", "running pod"), "1.36.0"),
+            1
+        );
+    }
+}

@@ -1,0 +1,235 @@
+//! What `upgrade` does to a node that is drained.
+
+use super::plan::{ObservedNode, VersionPlan};
+use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
+use super::{collect_facts, follow_step};
+use crate::engine::groups;
+use crate::engine::{SharedStep, StepFailure};
+use crate::facts::node;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
+use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::is_ready;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+/// What the cluster knows of how kubeadm has made it.
+const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+
+#[derive(Clone)]
+pub(super) struct UpgradeTarget {
+    pub(super) node: RollingTarget,
+    pub(super) before: EtcdVersion,
+    pub(super) provisioner: NodeProvisioner,
+}
+
+pub(super) struct KubernetesChange {
+    /// `v1.21.0`
+    pub(super) version: String,
+    back: bool,
+    waves: Vec<Vec<UpgradeTarget>>,
+    /// Workers that leave this version out, and have a kubeadm.
+    followers: Vec<UpgradeTarget>,
+    bundles: OnceLock<BundleSupply>,
+}
+
+impl KubernetesChange {
+    /// `targets`: all nodes of the whole plan, by name.
+    pub(super) fn new(
+        plan: &VersionPlan,
+        targets: &BTreeMap<String, UpgradeTarget>,
+        back: bool,
+    ) -> Self {
+        let version = format!("v{}", plan.version);
+        let target = |node: &ObservedNode| {
+            let mut target = targets.get(&node.name)?.clone();
+            target.node.ready.version.clone_from(&version);
+            target.before = node.kubelet;
+            Some(target)
+        };
+        let waves = plan.waves.iter();
+        let followers = plan.skipping.iter().filter_map(target);
+        Self {
+            waves: waves
+                .map(|wave| wave.iter().filter_map(target).collect())
+                .collect(),
+            followers: followers
+                .filter(|one| one.provisioner == NodeProvisioner::Kubeadm)
+                .collect(),
+            bundles: OnceLock::new(),
+            version,
+            back,
+        }
+    }
+
+    pub(super) fn targets(&self) -> impl Iterator<Item = &UpgradeTarget> {
+        self.waves.iter().flatten()
+    }
+
+    fn software<'a>(&'a self, work: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
+        SoftwareTarget {
+            cx: &work.cx,
+            version: &self.version,
+            first,
+        }
+    }
+
+    fn hosts_by_provisioner(&self) -> BTreeMap<&NodeProvisioner, Vec<&str>> {
+        let mut hosts: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        for target in self.targets().chain(&self.followers) {
+            hosts
+                .entry(&target.provisioner)
+                .or_default()
+                .push(&target.node.host);
+        }
+        hosts
+    }
+
+    /// Finds the bundles of this version, and returns notes for the plan.
+    ///
+    /// All nodes get the images, also those that are not selected: kubeadm updates kube-proxy and `CoreDNS` for the whole cluster.
+    pub(super) async fn find_bundles(
+        &self,
+        work: &RollingContext,
+    ) -> Result<Vec<String>, StepFailure> {
+        let mut hosts: Vec<String> = self
+            .targets()
+            .chain(&self.followers)
+            .map(|one| one.node.host.clone())
+            .collect();
+        if self.targets().any(|one| one.node.plane) {
+            let nodes = work.kube.nodes().await?;
+            let is_other = |host: &String| {
+                !hosts.contains(host)
+                    && node::find(&work.cx.site, &nodes, host).is_some_and(is_ready)
+            };
+            let others: Vec<String> = groups::planes_and_workers(&work.cx.site)
+                .into_iter()
+                .filter(is_other)
+                .collect();
+            hosts.extend(others);
+        }
+        let version = BundleVersion::Required(&self.version);
+        let found = BundleSupply::find(&work.cx, &hosts, version).await?;
+        Ok(self.bundles.get_or_init(|| found).notes())
+    }
+
+    /// The step that brings the software to all machines, if any. What is wrong with step files is found now.
+    pub(super) fn stage_step(
+        &self,
+        work: &Arc<RollingContext>,
+    ) -> Result<Option<SharedStep>, StepFailure> {
+        let hosts = self.hosts_by_provisioner();
+        for (provisioner, hosts) in &hosts {
+            if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+                return Err(kubespray_rollback_refusal());
+            }
+            provisioner.check(hosts[0], self.software(work, false))?;
+        }
+        Ok((!hosts.is_empty()).then(|| steps::stage::step(work, &self.version)))
+    }
+
+    /// A step a wave, then one for the followers.
+    pub(super) fn steps(&self, work: &Arc<RollingContext>) -> Result<Vec<SharedStep>, StepFailure> {
+        let mut all = Vec::new();
+        for wave in &self.waves {
+            let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
+            let title = self.title(&rolling::names(&nodes).join(", "));
+            let what = match nodes.iter().any(|node| node.plane) {
+                true => format!("control plane and kubelet to {}", self.version),
+                false => format!("kubelet to {}", self.version),
+            };
+            all.push(steps::wave::step(work, nodes, title, &what)?);
+        }
+        if !self.followers.is_empty() {
+            let hosts = self.followers.iter().map(|one| one.node.host.clone());
+            all.push(follow_step::step(work, &self.version, hosts.collect()));
+        }
+        Ok(all)
+    }
+
+    pub(super) fn title(&self, nodes: &str) -> String {
+        let verb = if self.back { "Roll back" } else { "Upgrade" };
+        format!("{verb} {nodes} to {}", self.version)
+    }
+}
+
+impl NodeChange for KubernetesChange {
+    fn stage<'a>(&'a self, work: &'a RollingContext) -> ChangeResult<'a, ()> {
+        Box::pin(async {
+            let part = match self.back {
+                true => UpgradePart::StageBack,
+                false => UpgradePart::Stage,
+            };
+            if let Some(bundles) = self.bundles.get() {
+                bundles.copy_packages().await?;
+                bundles.import_images().await?;
+            }
+            for (provisioner, hosts) in self.hosts_by_provisioner() {
+                provisioner
+                    .run(part, &hosts.join(","), self.software(work, false))
+                    .await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn is_applied<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool> {
+        Box::pin(async {
+            Ok(!target.plane
+                || collect_facts::server(&work.cx.site, &target.host).await
+                    == EtcdVersion::parse(&self.version))
+        })
+    }
+
+    fn apply<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(async {
+            let part = match self.back {
+                true => UpgradePart::Back,
+                false => UpgradePart::Swap,
+            };
+            let provisioner = NodeProvisioner::for_upgrade(&work.cx.site, &target.host)?;
+            let mut first = false;
+            if target.plane && provisioner == NodeProvisioner::Kubeadm {
+                let known = work.kube.object(KUBEADM).await?.unwrap_or_default();
+                let known = known["data"]["ClusterConfiguration"].as_str();
+                let line = format!("kubernetesVersion: {}", self.version);
+                first = !known.is_some_and(|text| text.lines().any(|l| l.trim() == line));
+            }
+            provisioner
+                .run(part, &target.host, self.software(work, first))
+                .await
+        })
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.back
+    }
+
+    fn rollback_hint(&self, hosts: &[&str]) -> Option<String> {
+        let host = *hosts.first()?;
+        let first = self.targets().find(|target| target.node.host == host)?;
+        if let NodeProvisioner::Kubespray(_) = first.provisioner {
+            return Some(format!(
+                "kubespray can't roll back; if the node can't be repaired: kopsrun replace-node {host}"
+            ));
+        }
+        let before = format!("v{}", first.before);
+        // An earlier try may have come so far that Kubernetes knows only the new version.
+        (!self.back && before != self.version).then(|| {
+            format!(
+                "to roll back: kopsrun upgrade --back --to {before} --limit {}",
+                hosts.join(",")
+            )
+        })
+    }
+}

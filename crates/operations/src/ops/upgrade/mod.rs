@@ -1,0 +1,222 @@
+//! Kubernetes to another version, node by node, while what runs on it goes on.
+//!
+//! The order is that of the strictest tools: software to all machines first, control planes one at a time and the one with
+//! etcd's leader last, one worker to see how it goes, then the others as budgets allow. Each is looked at until it is fit for
+//! work before the next one goes out of service, and the first failure ends it. Over several minor versions, that is done for each.
+
+mod collect_facts;
+mod follow_step;
+mod hand_edits;
+mod inspect_machines;
+mod kubernetes_change;
+mod machine_rules;
+mod plan;
+mod programs;
+mod provisioner;
+mod removed_apis;
+mod route;
+mod version_skew;
+
+pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
+pub(crate) use version_skew::is_supported_skew;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::node;
+use crate::facts::{concurrent_maintenance, recent_backup};
+use crate::ops::upgrade_etcd as etcd_upgrade;
+use crate::ops::upgrade_etcd::{EtcdUpgradeOptions, EtcdUpgradePart};
+use crate::steps::lock_cluster;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::rolling::{self, RollingContext, RollingOptions, steps};
+use crate::wording::count_of;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::KubeClient;
+use kubernetes_change::{KubernetesChange, UpgradeTarget};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "upgrade";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpgradeOptions {
+    /// `1.21.0`, with or without a `v`.
+    pub to: String,
+    /// A release of each minor version on the way.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<String>,
+    /// Releases of etcd, as `etcd upgrade` takes them: etcd goes to the newest, before Kubernetes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_programs: Vec<PathBuf>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_images: Vec<String>,
+    /// To programs that the nodes had before.
+    pub back: bool,
+    /// kubeadm may undo what was changed by hand on the nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard_edits: bool,
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+impl UpgradeOptions {
+    fn etcd_options(&self) -> EtcdUpgradeOptions {
+        EtcdUpgradeOptions {
+            programs: self.etcd_programs.clone(),
+            images: self.etcd_images.clone(),
+            ready_timeout: self.rolling.ready_timeout,
+            ..EtcdUpgradeOptions::default()
+        }
+    }
+}
+
+pub(crate) struct UpgradeFindings {
+    notes: Vec<String>,
+    etcd: Option<EtcdUpgradePart>,
+    /// One for each version on the way, and at least one.
+    rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
+    to: EtcdVersion,
+    /// "3 nodes"
+    nodes: String,
+}
+
+impl Operation for UpgradeOptions {
+    type Facts = UpgradeFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let kube = &node::open(&cx.site).await?;
+        lock_cluster(cx).await?;
+        let to = route::parse_version(&self.to)?;
+        let mut facts = collect_facts::facts(&cx.site, kube, self).await?;
+        // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
+        let reached = facts.etcd.filter(|_| facts.is_begun);
+        let etcd = etcd_upgrade::plan_to_newest(cx, &self.etcd_options(), reached).await?;
+        facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
+        let plan = plan(&facts, to, self)?;
+        if plan.nodes().is_empty() {
+            if let Some(etcd) = etcd.filter(|etcd| etcd.disturbs) {
+                let why = StepFailure::new(format!(
+                    "all selected nodes already run v{to}; only etcd needs an upgrade"
+                ));
+                let hint = format!(
+                    "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
+                    etcd.goal
+                );
+                return Err(why.hint(hint).into());
+            }
+            let text = "all selected nodes already run this version; nothing was changed";
+            return Err(OperationReport::done(text).into());
+        }
+        concurrent_maintenance::refuse(&facts.others_at_work, self.rolling.despite_others)?;
+        let targets = collect_facts::targets(&cx.site, kube, &plan).await?;
+        let probe_worked = Arc::default();
+        let roll = |one: &VersionPlan| {
+            let change = Arc::new(KubernetesChange::new(one, &targets, self.back));
+            let work = Arc::new(RollingContext {
+                command: COMMAND,
+                step_suffix: match one.version == to {
+                    true => String::new(),
+                    false => format!("-{}", change.version),
+                },
+                cx: cx.clone(),
+                kube: kube.clone(),
+                options: self.rolling.clone(),
+                change: Arc::clone(&change) as _,
+                probe_worked: Arc::clone(&probe_worked),
+            });
+            (change, work)
+        };
+        let rolls: Vec<_> = plan.versions.iter().map(roll).collect();
+        let Some((goal, _)) = rolls.last() else {
+            return Err(StepFailure::new("the plan has no version").into());
+        };
+        let mut notes = plan.notes.clone();
+        if !self.back {
+            let nodes = kube.nodes().await.map_err(StepFailure::from)?;
+            for (change, work) in &rolls {
+                programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
+                notes.extend(change.find_bundles(work).await?);
+            }
+            let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
+            notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
+            notes.extend(hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?);
+        }
+        notes.extend(check_cluster(&cx.site, kube, self, &targets, to).await?);
+
+        Ok(UpgradeFindings {
+            notes,
+            etcd,
+            rolls,
+            to,
+            nodes: count_of(targets.len(), "node"),
+        })
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let (goal, last) = &facts.rolls[facts.rolls.len() - 1];
+        // Whatever can't be had is found before the first change.
+        let mut part = PlanPart::from_notes(facts.notes.clone());
+        for (change, roll) in &facts.rolls {
+            part = part.ends_with(change.stage_step(roll)?);
+        }
+        if let Some(etcd) = &facts.etcd {
+            let gate = etcd.disturbs.then(|| steps::gate::step(last));
+            part = part.ends_with(gate).followed_by(etcd.part.clone());
+        }
+        for (change, roll) in &facts.rolls {
+            part = part.followed_by(PlanPart::from_steps(change.steps(roll)?));
+        }
+        Ok(OperationPlan::new(goal.title(&facts.nodes), part))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = format!("v{} runs on {}, all healthy", facts.to, facts.nodes);
+        Ok(ended.into_report(cx, OperationReport::done(done), rolling::UNDONE))
+    }
+}
+
+/// Pods, removed APIs and the backup: notes for the plan, or a refusal.
+async fn check_cluster(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    options: &UpgradeOptions,
+    targets: &BTreeMap<String, UpgradeTarget>,
+    to: EtcdVersion,
+) -> Result<Vec<String>, StepFailure> {
+    let nodes: Vec<_> = targets.values().map(|target| &target.node).collect();
+    let mut notes = rolling::survey_pods(kube, &nodes, &options.rolling.drain).await?;
+    let by_kubespray = |t: &UpgradeTarget| matches!(t.provisioner, NodeProvisioner::Kubespray(_));
+    if targets.values().any(|t| t.node.plane && by_kubespray(t)) {
+        if !options.etcd_programs.is_empty() || !options.etcd_images.is_empty() {
+            return Err(StepFailure::new(
+                "kubespray upgrades etcd itself and could downgrade it again",
+            )
+            .hint("run the command without --etcd-programs and --etcd-image"));
+        }
+        notes.push("kubespray also upgrades etcd, to the version set in its checkout".to_owned());
+    }
+    if nodes.iter().any(|node| node.plane) {
+        notes.extend(collect_facts::removed_api_usage(site, to).await);
+        // The way back is taken when something is broken already.
+        if let Some(limit) = options.rolling.backup_age.filter(|_| !options.back) {
+            let set = recent_backup::require_recent_backup(site, limit).await?;
+            notes.push(format!("the backup {set} is recent and verified"));
+        }
+    }
+    Ok(notes)
+}

@@ -1,0 +1,137 @@
+//! Other software for a node: brought to it, put in place, taken back.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{RunContext, StepFailure};
+use crate::steps::create::prepare::has_own_packages;
+use crate::steps::kubespray;
+use crate::steps::provisioner::NodeProvisioner;
+use indexmap::IndexMap;
+use kopsrun_language::value::Value;
+use serde_json::json;
+
+const CHOICES: &str = "set the inventory variable provisioner to binaries (with kubernetes_programs), kubeadm, kubespray (with kubespray_dir), or the absolute path of your own playbook";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UpgradePart {
+    /// Everything is on the machine; nothing has changed for what runs.
+    Stage,
+    /// It is in place and runs.
+    Swap,
+    /// What was there before can be had again; nothing has changed for what runs.
+    StageBack,
+    /// What was there before is in place again and runs.
+    Back,
+    /// Only of kubeadm: it has this version, and has written the settings of a kubelet that stays as it is.
+    Follow,
+}
+
+impl UpgradePart {
+    fn tag(self) -> &'static str {
+        match self {
+            Self::Stage => "stage",
+            Self::Swap => "swap",
+            Self::StageBack => "stage-back",
+            Self::Back => "back",
+            Self::Follow => "follow",
+        }
+    }
+}
+
+/// What is to be installed where.
+#[derive(Clone, Copy)]
+pub(super) struct SoftwareTarget<'a> {
+    pub(super) cx: &'a RunContext,
+    /// `v1.21.0`
+    pub(super) version: &'a str,
+    /// kubeadm changes what the cluster knows of itself; after the first control plane that is done.
+    pub(super) first: bool,
+}
+
+pub(super) fn kubespray_rollback_refusal() -> StepFailure {
+    StepFailure::new("kubespray can't roll back to an older version")
+        .hint("replace the node instead: kopsrun replace-node NODE")
+}
+
+impl NodeProvisioner {
+    /// The one that can bring another version.
+    pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
+        let own = || has_own_packages(site).then_some(Self::Kubeadm);
+        Self::for_host(site, host, CHOICES)?
+            .or_else(own)
+            .ok_or_else(|| {
+                StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
+            })
+    }
+
+    /// Run a part on these hosts (`node1,node2`).
+    pub(super) async fn run(
+        &self,
+        part: UpgradePart,
+        hosts: &str,
+        software: SoftwareTarget<'_>,
+    ) -> Result<(), StepFailure> {
+        let Self::Kubespray(kubespray) = self else {
+            let parts = self.parts(software);
+            return parts.run(hosts, part.tag(), software.vars()).await;
+        };
+        let (names, limit) = match part {
+            // It wants to know all machines, whichever is upgraded.
+            UpgradePart::Stage => (kubespray::FACTS, None),
+            UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
+            UpgradePart::StageBack | UpgradePart::Back | UpgradePart::Follow => {
+                return Err(kubespray_rollback_refusal());
+            }
+        };
+        let vars = software.for_kubespray(hosts);
+        let of = software.cx;
+        kubespray.run(names, limit, vars, of).await
+    }
+
+    /// Find what is wrong with the step file while nothing has been changed yet.
+    pub(super) fn check(
+        &self,
+        host: &str,
+        software: SoftwareTarget<'_>,
+    ) -> Result<(), StepFailure> {
+        if let Self::Kubespray(_) = self {
+            return Ok(());
+        }
+        [UpgradePart::Stage, UpgradePart::Swap, UpgradePart::Back]
+            .into_iter()
+            .try_for_each(|part| {
+                self.parts(software)
+                    .check(host, part.tag(), software.vars())
+            })
+    }
+
+    fn parts<'a>(&'a self, software: SoftwareTarget<'a>) -> StepFileRun<'a> {
+        software.cx.step_file(match self {
+            Self::Own(path) => path,
+            Self::Kubeadm => "upgrade-kubeadm.yml",
+            _ => "upgrade-binaries.yml",
+        })
+    }
+}
+
+impl SoftwareTarget<'_> {
+    fn vars(self) -> IndexMap<String, Value> {
+        vars([
+            ("kube_version", json!(self.version)),
+            ("kubernetes_first", json!(self.first)),
+        ])
+    }
+
+    /// It writes the version as the inventory does, and leaves the pods to us.
+    fn for_kubespray(self, host: &str) -> IndexMap<String, Value> {
+        let known = (self.cx.site.variable)(host, "kube_version").unwrap_or_default();
+        let version = match known.starts_with('v') {
+            true => self.version,
+            false => self.version.trim_start_matches('v'),
+        };
+        vars([
+            ("kube_version", json!(version)),
+            ("drain_nodes", json!(false)),
+        ])
+    }
+}

@@ -1,0 +1,204 @@
+//! Which versions go together: rules as data with their sources, and the judgement that follows from them. Pure.
+
+use super::plan::ObservedNode;
+use crate::engine::StepFailure;
+use crate::ops::upgrade_etcd::releases::LEAVES;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+
+/// Kubernetes' policy, for all that is said about minor versions here.
+const POLICY: &str = "https://kubernetes.io/releases/version-skew-policy/";
+/// How many minor versions a kubelet may be behind its API servers, from which minor version of the kubelet on.
+const BEHIND: [(u32, u32); 2] = [(0, 2), (25, 3)];
+/// How far API servers may be apart, and how far one may go at once.
+const APART: u32 = 1;
+
+/// What Kubernetes wants of etcd, from which of its minor versions on: the least that will do, and the minor version of etcd that it
+/// comes with (MinExternalEtcdVersion and DefaultEtcdVersion in kubeadm's constants; 1.31 needs etcd's /livez of 3.5.11).
+const ETCD: [(u32, [u32; 3], u32); 6] = [
+    (0, [3, 2, 18], 4),
+    (22, [3, 2, 18], 5),
+    (31, [3, 5, 11], 5),
+    (34, [3, 5, 11], 6),
+    (35, [3, 5, 24], 6),
+    (37, [3, 5, 24], 7),
+];
+
+fn rule_for_minor<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
+    let row = table.iter().rev().find(|(from, _)| *from <= minor);
+    row.unwrap_or(&table[0]).1
+}
+
+pub(super) fn is_too_old(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
+    kubelet.minor + rule_for_minor(&BEHIND, kubelet.minor) < server.minor
+}
+
+/// Whether a kubelet may speak to an API server: it is never newer, and not much older.
+pub(crate) fn is_supported_skew(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
+    kubelet.minor <= server.minor && !is_too_old(kubelet, server)
+}
+
+fn skew_refusal(why: String) -> StepFailure {
+    StepFailure::new(why).hint(format!("Kubernetes version skew policy: {POLICY}"))
+}
+
+/// Whether the chosen nodes may go to this version while the others stay as they are. `back`: to programs that they had before.
+pub(super) fn check_skew(
+    to: EtcdVersion,
+    nodes: &[ObservedNode],
+    back: bool,
+) -> Result<(), StepFailure> {
+    let chosen = || nodes.iter().filter(|node| node.chosen);
+    for node in chosen() {
+        for (what, now) in [
+            ("the API server", node.server),
+            ("the kubelet", Some(node.kubelet)),
+        ] {
+            let Some(now) = now else { continue };
+            let told = format!("{what} on {} runs v{now}", node.name);
+            if now.major != to.major {
+                return Err(skew_refusal(format!(
+                    "{told}: a change of the major version to v{to} is not supported"
+                )));
+            }
+            match back {
+                false if now > to => {
+                    return Err(
+                        skew_refusal(format!("{told}, which is newer than v{to}")).hint(
+                            "you can only roll back to the version that a node had before: --back",
+                        ),
+                    );
+                }
+                true if now < to => {
+                    return Err(StepFailure::new(format!(
+                        "{told}: --back needs an older version, but v{to} is newer"
+                    )));
+                }
+                _ => {}
+            }
+        }
+    }
+    if chosen().any(|node| node.plane) {
+        servers(to, nodes)?;
+    }
+    workers(to, nodes)
+}
+
+/// API servers go to `to`, one after the other.
+fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
+    for (node, now) in nodes.iter().filter_map(|n| Some((n, n.server?))) {
+        if now.minor.abs_diff(to.minor) > APART {
+            let next = now.minor.min(to.minor) + 1;
+            return Err(skew_refusal(format!(
+                "the API server on {} runs v{now}: API servers must change one minor version at a time and stay within one of each other",
+                node.name
+            ))
+            .hint(format!(
+                "go to v{0}.{next} first (N is its newest patch release): --to v{0}.{next}.N",
+                to.major
+            )));
+        }
+    }
+    let oldest = nodes
+        .iter()
+        .filter_map(|node| node.server)
+        .min()
+        .unwrap_or(to);
+    // They go first, so all kubelets meet them as they are now.
+    for node in nodes {
+        if is_too_old(node.kubelet, to) {
+            return Err(skew_refusal(format!(
+                "the kubelet on {} runs v{}, which is too old for a v{to} API server",
+                node.name, node.kubelet
+            ))
+            .hint(format!(
+                "upgrade it first: kopsrun upgrade --to v{oldest} --limit {}",
+                node.name
+            )));
+        }
+        if !node.chosen && !node.plane && node.kubelet.minor > to.minor {
+            return Err(skew_refusal(format!(
+                "the kubelet on {} runs v{}, which is too new for a v{to} API server",
+                node.name, node.kubelet
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Kubelets are never newer than the API server that they may meet.
+fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
+    let Some(worker) = nodes.iter().find(|node| node.chosen && !node.plane) else {
+        return Ok(());
+    };
+    let stay = nodes.iter().filter(|node| !node.chosen);
+    let mut servers = stay.filter_map(|node| Some((node, node.server?)));
+    if let Some((plane, server)) = servers.clone().find(|(_, server)| is_too_old(to, *server)) {
+        return Err(skew_refusal(format!(
+            "the API server on {} runs v{server}, for which a v{to} kubelet is too old",
+            plane.name
+        )));
+    }
+    match servers.find(|(_, server)| server.minor < to.minor) {
+        None => Ok(()),
+        Some((plane, server)) => Err(skew_refusal(format!(
+            "the API server on {} runs v{server}, and the kubelet on {} must not be newer",
+            plane.name, worker.name
+        ))
+        .hint("upgrade the control-plane nodes first; without --limit, kopsrun does that")),
+    }
+}
+
+/// What is to be said of the etcd that they will meet. An error: the new API servers can't work with it.
+pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, StepFailure> {
+    let (_, least, comes_with) = ETCD
+        .iter()
+        .rev()
+        .find(|row| row.0 <= to.minor)
+        .unwrap_or(&ETCD[0]);
+    let [major, minor, patch] = *least;
+    let least = EtcdVersion {
+        major,
+        minor,
+        patch,
+    };
+    if now < least {
+        return Err(StepFailure::new(format!(
+            "Kubernetes v{to} needs etcd {least} or newer, but the cluster runs {now}"
+        ))
+        .hint(format!("upgrade etcd to {}", etcd_upgrade_path(now, least)))
+        .hint("to upgrade etcd first in this run, give each release: --etcd-programs DIR (with etcd, etcdctl and etcdutl), or for static pods --etcd-image registry.k8s.io/etcd:VERSION-0"));
+    }
+    if now.minor >= *comes_with {
+        return Ok(None);
+    }
+    let wanted = EtcdVersion {
+        major: 3,
+        minor: *comes_with,
+        patch: 0,
+    };
+    Ok(Some(format!(
+        "Kubernetes v{to} comes with etcd 3.{comes_with}; the upgrade path from {now} is {}",
+        etcd_upgrade_path(now, wanted)
+    )))
+}
+
+/// The versions that etcd goes through.
+fn etcd_upgrade_path(now: EtcdVersion, wanted: EtcdVersion) -> String {
+    let mut stations = Vec::new();
+    for minor in now.minor..=wanted.minor {
+        let leaves = rule_for_minor(&LEAVES, minor);
+        let least = match minor == wanted.minor {
+            true => wanted.patch,
+            false => leaves,
+        };
+        let there = minor == now.minor && now.patch >= least;
+        if !there {
+            stations.push(format!("3.{minor}.{least}"));
+        }
+    }
+    stations.join(", then ") + " or newer"
+}
+
+#[cfg(test)]
+#[path = "version_skew_tests.rs"]
+mod tests;

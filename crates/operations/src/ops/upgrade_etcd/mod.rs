@@ -1,0 +1,270 @@
+//! etcd to a newer version, one member at a time, through the releases that etcd asks for.
+
+mod collect_facts;
+pub(crate) mod releases;
+mod settings;
+mod steps;
+mod stored_members;
+mod v2_data;
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::{events, status};
+use crate::steps::lock_cluster;
+use crate::steps::readiness;
+use crate::wording::count_of;
+use kopsrun_cluster::EtcdCluster;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "etcd upgrade";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EtcdUpgradeOptions {
+    /// `3.6` or `3.6.17`. None: members that are newer than the others go back.
+    pub to: Option<String>,
+    /// Directories of this machine, each with the programs of one release.
+    pub programs: Vec<PathBuf>,
+    /// The same for static pods and Docker; the tag says the release.
+    pub images: Vec<String>,
+    /// How long a member may take until it is healthy again.
+    pub ready_timeout: readiness::ReadyTimeout,
+}
+
+/// Where a version comes from.
+#[derive(Clone, Default)]
+struct EtcdRelease {
+    programs: Option<PathBuf>,
+    image: Option<String>,
+}
+
+struct UpgradedMember {
+    id: u64,
+    host: RestoreHost,
+    /// What it ran when the plan was made; none: it was down.
+    running: Option<EtcdVersion>,
+    /// An API server was ready beside it then. It may know no other member.
+    serves_api: bool,
+}
+
+struct EtcdUpgrade {
+    cx: RunContext,
+    etcd: EtcdCluster,
+    /// In their order: one that is down first, the leader last.
+    members: Vec<UpgradedMember>,
+    releases: BTreeMap<EtcdVersion, EtcdRelease>,
+    limit: Duration,
+    /// The same for the etcd for events, which shares the programs.
+    events: Option<Arc<Self>>,
+}
+
+impl EtcdUpgrade {
+    /// Keeps those of the `releases` that every member can get.
+    async fn read(
+        cx: &RunContext,
+        options: &EtcdUpgradeOptions,
+        mut releases: BTreeMap<EtcdVersion, EtcdRelease>,
+    ) -> Result<Arc<Self>, StepFailure> {
+        let (etcd, _) = status::open(&cx.site).await?;
+        let members = collect_facts::members(&cx.site, &etcd).await?;
+        releases.retain(|_, release| {
+            members
+                .iter()
+                .all(|member| match member.host.service.image().is_some() {
+                    true => release.image.is_some(),
+                    false => release.programs.is_some(),
+                })
+        });
+        let new = |site, etcd, members, events| {
+            Arc::new(Self {
+                cx: cx.with_site(site),
+                etcd,
+                members,
+                releases: releases.clone(),
+                limit: options.ready_timeout.0,
+                events,
+            })
+        };
+        let remotes = Vec::from_iter(members.iter().map(|member| member.host.remote.clone()));
+        let mut for_events = None;
+        if let Some(etcd) = events::open_through(&remotes).await? {
+            let site = events::select_site(&cx.site);
+            let members = collect_facts::members(&site, &etcd).await;
+            let members = members.map_err(events::label_failure)?;
+            for_events = Some(new(site, etcd, members, None));
+        }
+        Ok(new(cx.site.clone(), etcd, members, for_events))
+    }
+
+    fn to_part(&self, goal: EtcdVersion, part: PlanPart) -> EtcdUpgradePart {
+        let is_healthy = self.members.iter().all(|member| member.running.is_some());
+        EtcdUpgradePart {
+            members: self.members.len(),
+            goal,
+            disturbs: is_healthy && self.oldest_version() < goal,
+            part,
+        }
+    }
+
+    fn oldest_version(&self) -> EtcdVersion {
+        let running = self.members.iter().filter_map(|member| member.running);
+        running.min().unwrap_or_default()
+    }
+
+    /// The release that all members have in the end, and the steps there. The command's options for releases begin with `prefix`.
+    async fn plan_forward(
+        self: &Arc<Self>,
+        to: &str,
+        prefix: &str,
+    ) -> Result<(EtcdVersion, PlanPart), StepFailure> {
+        let oldest = self.oldest_version();
+        let route = collect_facts::route(self, oldest, to, prefix)?;
+        let goal = route.last().copied().unwrap_or(oldest);
+        let notes = collect_facts::check_hosts(self, &route).await?;
+        let mut part = PlanPart::new(notes, steps::stage_releases(self, &route));
+        let Some(for_events) = &self.events else {
+            let upgrades = route
+                .iter()
+                .flat_map(|version| steps::upgrade_members(self, *version));
+            let rest = upgrades.chain(steps::finish(self, goal));
+            return Ok((goal, part.followed_by(PlanPart::from_steps(rest))));
+        };
+        let (events_route, notes) = for_events.plan_events(to, prefix, oldest).await?;
+        let label = |notes, steps| events::label_part(PlanPart::new(notes, steps));
+        part = part.followed_by(label(
+            notes,
+            steps::stage_releases(for_events, &events_route),
+        ));
+        // Both take each release before either takes the next: a restart would give the one behind the other's program.
+        for &version in BTreeSet::from_iter(route.iter().chain(&events_route)) {
+            if route.contains(&version) {
+                part =
+                    part.followed_by(PlanPart::from_steps(steps::upgrade_members(self, version)));
+            }
+            if events_route.contains(&version) {
+                part = part.followed_by(label(
+                    Vec::new(),
+                    steps::upgrade_members(for_events, version),
+                ));
+            }
+        }
+        let events_goal = events_route.last().copied();
+        let events_goal = events_goal.unwrap_or(for_events.oldest_version());
+        part = part.followed_by(label(Vec::new(), steps::finish(for_events, events_goal)));
+        Ok((
+            goal,
+            part.followed_by(PlanPart::from_steps(steps::finish(self, goal))),
+        ))
+    }
+
+    /// The releases and the notes for the etcd for events, beside a main one of the version `main`.
+    async fn plan_events(
+        &self,
+        to: &str,
+        prefix: &str,
+        main: EtcdVersion,
+    ) -> Result<(Vec<EtcdVersion>, Vec<String>), StepFailure> {
+        let label = |mut why: StepFailure| {
+            why.message = format!("{}: {}", events::NAME, why.message);
+            why
+        };
+        let route = collect_facts::route(self, self.oldest_version(), to, prefix).map_err(label)?;
+        if let Some(first) = route.first().filter(|first| **first < main) {
+            return Err(label(StepFailure::new(format!(
+                "it needs {first} next, and that would replace the program of the main members, which run {main}"
+            ))
+            .hint("upgrade it by hand with a program of its own, until it has the version of the main members")));
+        }
+        let mut notes = collect_facts::check_hosts(self, &route)
+            .await
+            .map_err(label)?;
+        // Its turn comes when the main members can't go back any more.
+        notes.retain(|note| note != collect_facts::ROLLBACK_NOTE);
+        Ok((route, notes))
+    }
+}
+
+/// The steps of an upgrade, alone or as a part of another operation's plan.
+pub(crate) struct EtcdUpgradePart {
+    /// How many the main etcd has.
+    members: usize,
+    pub(crate) goal: EtcdVersion,
+    /// All members are healthy, and some will be restarted.
+    pub(crate) disturbs: bool,
+    pub(crate) part: PlanPart,
+}
+
+/// To the newest of the releases that `options` name, for `kopsrun upgrade`. None: they name none, or `reached` is as new.
+pub(crate) async fn plan_to_newest(
+    cx: &RunContext,
+    options: &EtcdUpgradeOptions,
+    reached: Option<EtcdVersion>,
+) -> Result<Option<EtcdUpgradePart>, StepFailure> {
+    let releases = collect_facts::releases(options).await?;
+    if releases.keys().all(|version| Some(*version) <= reached) {
+        return Ok(None);
+    }
+    let work = EtcdUpgrade::read(cx, options, releases).await?;
+    let newest = work.releases.keys().max().ok_or_else(|| {
+        StepFailure::new("none of the given etcd releases can be installed on all members")
+            .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
+    })?;
+    let to = format!("{}.{}", newest.major, newest.minor);
+    let (goal, part) = work.plan_forward(&to, "--etcd-").await?;
+    Ok(Some(work.to_part(goal, part)))
+}
+
+impl Operation for EtcdUpgradeOptions {
+    type Facts = EtcdUpgradePart;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        lock_cluster(cx).await?;
+        let releases = collect_facts::releases(self).await?;
+        let upgrade = EtcdUpgrade::read(cx, self, releases).await?;
+        let oldest = upgrade.oldest_version();
+        let (goal, part) = match &self.to {
+            Some(to) => upgrade.plan_forward(to, "--").await?,
+            None => (
+                oldest,
+                PlanPart::from_steps(steps::rollback_steps(&upgrade, oldest)?),
+            ),
+        };
+        Ok(upgrade.to_part(goal, part))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let title = format!("Bring all etcd members to {}", facts.goal);
+        Ok(OperationPlan::new(title, facts.part.clone()))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let (goal, members) = (facts.goal, count_of(facts.members, "member"));
+        let done = OperationReport::done(format!(
+            "etcd {goal} runs on {members}, all healthy, with equal data"
+        ))
+        .hint("take a backup with this version: kopsrun backup create")
+        .hint("if an installer such as kubespray manages etcd, set this version there too");
+        Ok(ended.into_report(
+            cx,
+            done,
+            "members that were already finished keep their version",
+        ))
+    }
+}

@@ -1,0 +1,115 @@
+//! Before the first member gets a release: nothing that the members store is in its way, and it serves a backup taken now.
+
+use super::ReleaseStep;
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::ops::upgrade_etcd::v2_data::{self, V2Data};
+use crate::ops::upgrade_etcd::{UpgradedMember, stored_members};
+use crate::tools::backup::{self, drill};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::EventSink;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Members agree on the cluster's version a few seconds after the last one has it.
+const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
+    let version = of.version;
+    StepDefinition::once(&format!("drill-{version}"), run)
+        .title(format!("Test etcd {version} with a new backup"))
+        .sentence(format!(
+            "check for v2 data, repair the stored member list, take a backup, and run a restore drill with etcd {version}"
+        ))
+        .bind_context(of)
+}
+
+async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
+    let (work, site) = (&of.work, &of.work.cx.site);
+    let view = work.etcd.cluster_view().await?;
+    let oldest = view
+        .members
+        .iter()
+        .filter_map(super::running_version)
+        .min()
+        .unwrap_or_default();
+    if oldest.minor < of.version.minor && of.version.minor >= 6 {
+        // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only on those that have 3.5.32 by then.
+        for seen in view.members.iter().filter(|_| of.version.minor == 6) {
+            work.etcd.store_again(&seen.member).await?;
+        }
+        for member in &work.members {
+            work.cx
+                .wait()
+                .until(
+                    "the stored member list",
+                    AGREEMENT,
+                    || check_stored(of, member),
+                    StepFailure::new,
+                )
+                .await?;
+            if of.version.minor == 6 {
+                check_v2_data(of, &member.host).await?;
+            }
+        }
+    }
+    let create = backup::CreateBackupOptions {
+        hosts: work
+            .members
+            .iter()
+            .map(|member| member.host.remote.name.clone())
+            .collect(),
+        more: Vec::new(),
+        seal: backup::safety_set::choose_encryption(site, &work.cx)?,
+    };
+    let set = backup::create(site, &create, &work.cx).await?;
+    let programs = drill::DrillPrograms {
+        image: work.releases[&of.version].image.clone(),
+        configured: work.releases[&of.version].programs.clone(),
+        path: Vec::new(),
+        release: Some(of.version),
+    };
+    let proof = drill::drill(site, &set, &programs, &work.cx).await?;
+    Ok(format!(
+        "etcd {} restored {}",
+        proof.etcd_version, set.manifest.set
+    ))
+}
+
+/// From 3.6 on, etcd believes the member list in its database. The inner error passes with time.
+async fn check_stored(
+    of: &ReleaseStep,
+    member: &UpgradedMember,
+) -> Result<Result<(), String>, StepFailure> {
+    let host = &member.host.remote.name;
+    let stored = stored_members::read(&of.work, member).await?;
+    if !stored.differences.is_empty() {
+        let differences = stored.differences.join(", ");
+        return Ok(Err(format!(
+            "in the database of {host}, {differences}: restart etcd on that host"
+        )));
+    }
+    let is_agreed =
+        EtcdVersion::parse(&stored.version).is_some_and(|agreed| of.version.can_start_from(agreed));
+    Ok(is_agreed
+        .then_some(())
+        .ok_or_else(|| format!("the cluster version is still {} on {host}", stored.version)))
+}
+
+/// Again, for by now the host may have an `etcdutl` that can tell.
+async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+    let name = &host.remote.name;
+    match v2_data::find(host).await? {
+        V2Data::Absent => {}
+        V2Data::Present => {
+            return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
+        }
+        V2Data::InLog => of.work.cx.warn(
+            Some(name),
+            "the etcd log has v2 writes, and the host has no etcdutl that can check them"
+                .to_owned(),
+        ),
+    }
+    Ok(())
+}

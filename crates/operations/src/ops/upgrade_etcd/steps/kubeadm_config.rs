@@ -1,0 +1,71 @@
+//! kubeadm writes etcd's manifest from its ConfigMap when a control-plane node joins. It mustn't write an older version.
+
+use super::ReleaseStep;
+use crate::engine::SharedStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::facts::node;
+use kopsrun_cluster::kube::ConfigMap;
+use kopsrun_cluster::kube::KubeClient;
+use std::sync::Arc;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
+    StepDefinition::new("kubeadm-config", check, run)
+        .title("Set the etcd version in kubeadm-config")
+        .sentence(
+            "set etcd.local.imageTag in the ConfigMap kubeadm-config, so that kubeadm uses this version from now on",
+        )
+        .bind_context(of)
+}
+
+/// As it should be; none: it is so.
+async fn changed_map(of: &ReleaseStep) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
+    let Some(kube) = node::open_if_there(&of.work.cx.site).await? else {
+        return Ok(None);
+    };
+    let map = kube.config_map("kube-system", "kubeadm-config").await?;
+    Ok(map.and_then(|mut map| {
+        let text = map.data.as_mut()?.get_mut("ClusterConfiguration")?;
+        *text = with_image(text, of.work.releases[&of.version].image.as_ref()?)
+            .filter(|new| new != text)?;
+        Some((kube, map))
+    }))
+}
+
+/// kubeadm writes its configuration in this one style.
+fn with_image(text: &str, image: &str) -> Option<String> {
+    const LOCAL: &str = "\netcd:\n  local:\n";
+    let ((before, after), (name, tag)) = (text.split_once(LOCAL)?, image.rsplit_once(':')?);
+    let repository = name
+        .strip_suffix("/etcd")
+        .map(|repository| format!("    imageRepository: {repository}\n"));
+    let mut is_inside = true;
+    let rest: String = after
+        .split_inclusive('\n')
+        .filter(|line| {
+            is_inside &= line.starts_with("    ");
+            !(is_inside
+                && (line.starts_with("    imageTag:")
+                    || repository.is_some() && line.starts_with("    imageRepository:")))
+        })
+        .collect();
+    Some(format!(
+        "{before}{LOCAL}{}    imageTag: {tag}\n{rest}",
+        repository.unwrap_or_default()
+    ))
+}
+
+async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+    Ok(StepCheck::done_if(
+        changed_map(of).await?.is_none(),
+        "no other etcd version is configured",
+    ))
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    if let Some((kube, map)) = changed_map(of).await? {
+        kube.replace_config_map(&map).await?;
+    }
+    Ok(())
+}

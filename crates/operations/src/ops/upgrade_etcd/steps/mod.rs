@@ -1,0 +1,222 @@
+//! One file a step.
+
+mod drill;
+mod go_back;
+mod kubeadm_config;
+mod stage;
+mod upgrade_member;
+mod verify;
+
+use super::collect_facts::running_version;
+use super::{EtcdUpgrade, UpgradedMember};
+use crate::engine::{SharedStep, StepFailure};
+use crate::saved_files::COPY_WHOLE;
+use crate::steps::members;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::quote;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", "etcd"];
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// What a step works with.
+struct ReleaseStep {
+    work: Arc<EtcdUpgrade>,
+    version: EtcdVersion,
+    /// A place among the members, for steps that are about one.
+    member: usize,
+    /// Why the upgrade of that member failed in this run.
+    failure: std::sync::OnceLock<String>,
+}
+
+impl ReleaseStep {
+    fn new(work: &Arc<EtcdUpgrade>, version: EtcdVersion, member: usize) -> Arc<Self> {
+        Arc::new(Self {
+            work: Arc::clone(work),
+            version,
+            member,
+            failure: Default::default(),
+        })
+    }
+
+    /// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
+    fn kept_directory(&self) -> &'static str {
+        match self.work.cx.site.etcd_cluster {
+            EtcdClusterKind::Main => "/var/lib/kopsrun/etcd",
+            EtcdClusterKind::Events => "/var/lib/kopsrun/etcd-events",
+        }
+    }
+
+    fn member(&self) -> &UpgradedMember {
+        &self.work.members[self.member]
+    }
+
+    /// The version of its member now; none unless that is healthy.
+    async fn running_version(&self) -> Option<EtcdVersion> {
+        running_version(
+            self.work
+                .etcd
+                .cluster_view()
+                .await
+                .ok()?
+                .by_id(self.member().id)?,
+        )
+    }
+
+    /// Returns when the cluster can do without its member.
+    async fn prepare_restart(&self) -> Result<(), StepFailure> {
+        let (etcd, id) = (&self.work.etcd, self.member().id);
+        let look = || async {
+            let view = etcd.cluster_view().await?;
+            let down = view
+                .members
+                .iter()
+                .find(|seen| seen.member.id != id && !seen.healthy())
+                .map(|seen| format!("etcd member {} is down", seen.member.label()));
+            Ok(down.or(view.alarms.first().cloned()).map_or(Ok(view), Err))
+        };
+        let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
+        let view = self
+            .work
+            .cx
+            .wait()
+            .until(
+                "the other etcd members",
+                (PAUSE, Duration::from_secs(60)),
+                look,
+                late,
+            )
+            .await?;
+        members::move_leader_away(etcd, &view, id).await
+    }
+
+    /// Puts the programs of a directory below the kept one in place, and restarts. A pod restarts with its manifest.
+    async fn install(&self, from: &str) -> Result<(), StepFailure> {
+        let (host, kept) = (&self.member().host, self.kept_directory());
+        let script = format!(
+            r#"{COPY_WHOLE}
+set -e; cd {kept}/{from}; place() {{ copy_whole "$1" "$2" 755; }}
+for p in etcdctl etcdutl; do [ ! -e $p ] || place $p {}/$p; done; place etcd {}
+u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl restart --no-block "$u""#,
+            quote(&host.beside),
+            quote(&host.program),
+            quote(host.service.unit())
+        );
+        if !host.service.pod {
+            host.remote.script(&script).await?;
+        }
+        Ok(())
+    }
+
+    /// Also when the operator stops the run: nobody can tell yet how it goes.
+    async fn wait_for(&self, is_wanted: impl Fn(EtcdVersion) -> bool) -> Result<(), StepFailure> {
+        let (host, limit) = (&self.member().host, self.work.limit);
+        let look = || async {
+            Ok(self
+                .running_version()
+                .await
+                .filter(|now| is_wanted(*now))
+                .map(drop)
+                .ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "the etcd member on {} isn't healthy {} s after the version change",
+                host.remote.name,
+                limit.as_secs()
+            ))
+        };
+        let Err(why) = self
+            .work
+            .cx
+            .wait()
+            .uninterruptible()
+            .until(
+                &format!("the etcd member on {}", host.remote.name),
+                (PAUSE, limit),
+                look,
+                late,
+            )
+            .await
+        else {
+            return Ok(());
+        };
+        let log = host
+            .remote
+            .script(&host.service.log())
+            .await
+            .unwrap_or_default();
+        Err(log
+            .lines()
+            .fold(why.hint(host.service.advice()), |why, line| {
+                why.hint(format!("etcd log: {line:.300}"))
+            }))
+    }
+}
+
+pub(super) fn stage_releases(work: &Arc<EtcdUpgrade>, route: &[EtcdVersion]) -> Vec<SharedStep> {
+    let stage = |version: &EtcdVersion| stage::step(&ReleaseStep::new(work, *version, 0));
+    route.iter().map(stage).collect()
+}
+
+pub(super) fn upgrade_members(work: &Arc<EtcdUpgrade>, version: EtcdVersion) -> Vec<SharedStep> {
+    let with = |member| ReleaseStep::new(work, version, member);
+    let members = || work.members.iter();
+    // A member that is down in the middle of its upgrade can't wait for that. Events are in no backup.
+    let has_drill = work.cx.site.etcd_cluster == EtcdClusterKind::Main
+        && members().all(|member| member.running.is_some() || member.host.version < Some(version));
+    let mut steps = Vec::from_iter(has_drill.then(|| drill::step(&with(0))));
+    let behind = members()
+        .enumerate()
+        .filter(|(_, member)| member.running < Some(version));
+    steps.extend(behind.map(|(index, _)| upgrade_member::step(&with(index))));
+    steps
+}
+
+pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<SharedStep> {
+    let of = ReleaseStep::new(work, goal, 0);
+    let is_kubeadms = work.cx.site.etcd_cluster == EtcdClusterKind::Main
+        && work
+            .releases
+            .get(&goal)
+            .is_some_and(|release| release.image.is_some())
+        && !work
+            .members
+            .iter()
+            .any(|member| member.host.service.is_in_docker());
+    let mut steps = Vec::from_iter(is_kubeadms.then(|| kubeadm_config::step(&of)));
+    steps.push(verify::step(&of));
+    steps
+}
+
+pub(super) fn rollback_steps(
+    work: &Arc<EtcdUpgrade>,
+    oldest: EtcdVersion,
+) -> Result<Vec<SharedStep>, StepFailure> {
+    let newer = work
+        .members
+        .iter()
+        .enumerate()
+        .filter_map(|(index, member)| {
+            Some((
+                index,
+                member
+                    .running
+                    .max(member.host.version)
+                    .filter(|own| *own > oldest)?,
+            ))
+        });
+    let mut steps: Vec<_> = newer
+        .map(|(index, version)| go_back::step(&ReleaseStep::new(work, version, index)))
+        .collect();
+    if steps.is_empty() {
+        return Err(StepFailure::new(format!(
+            "all members have etcd {oldest}: there is no partial upgrade to roll back"
+        ))
+        .hint("to undo a completed upgrade, see https://etcd.io/docs/latest/downgrades/"));
+    }
+    steps.push(verify::step(&ReleaseStep::new(work, oldest, 0)));
+    Ok(steps)
+}

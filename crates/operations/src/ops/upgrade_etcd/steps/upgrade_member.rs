@@ -1,0 +1,102 @@
+//! One member gets a release. If it isn't healthy with it, it gets back what it had.
+
+use super::ReleaseStep;
+use super::{go_back, verify};
+use crate::engine::SharedStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::facts::node::api;
+use crate::ops::upgrade_etcd::{collect_facts, settings};
+use crate::saved_files::COPY_WHOLE;
+use kopsrun_cluster::quote;
+use std::sync::Arc;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
+    let (host, version) = (&of.member().host.remote.name, of.version);
+    StepDefinition::new(&format!("{host}-{version}"), check, run)
+        .title(format!("Upgrade etcd on {host} to {version}"))
+        .sentence(format!(
+            "restart etcd on {host} with {version}, wait until it is healthy, and compare hashes"
+        ))
+        .undo(undo)
+        .undo_only_if(|of| of.failure.get().is_some())
+        .bind_context(of)
+}
+
+async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+    match of.running_version().await >= Some(of.version)
+        && (!of.member().serves_api
+            || api::answers(&of.work.cx.site, &of.member().host.remote.name).await)
+    {
+        true => Ok(verify::check_equal_data(of)
+            .await
+            .map_or_else(StepCheck::Blocked, StepCheck::Done)),
+        false => Ok(StepCheck::Needed),
+    }
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    of.prepare_restart().await?;
+    // A run that goes on mustn't pass what stopped the one before it.
+    if of.running_version().await.is_some() {
+        verify::check_equal_data(of).await?;
+    }
+    let (host, version) = (&of.member().host, of.version);
+    let kept = of.kept_directory();
+    // What a killed run has kept is older than what is there now.
+    let keep = format!(
+        r#"{COPY_WHOLE}
+set -e; umask 077; d={kept}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; copy_whole {} $d.new/settings
+p={}; [ -z "$p" ] || {{ copy_whole "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ ! -e "$t" ] || copy_whole "$t" "$d.new/${{t##*/}}"; done; }}; mv -T $d.new $d"#,
+        quote(&host.settings.file),
+        quote(&host.program)
+    );
+    host.remote.script(&keep).await?;
+    restart_with_release(of).await.inspect_err(|why| {
+        of.failure.get_or_init(|| why.message.clone());
+    })?;
+    if of.member().serves_api {
+        api::wait_for_apiserver(
+            &of.work.cx.site,
+            &host.remote.name,
+            of.work.limit,
+            of.work.cx.wait(),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
+    let (host, version) = (&of.member().host, of.version);
+    let (text, [mode, owner, group]) = collect_facts::read_settings(host).await?;
+    let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
+    if let (Some(old), Some(new)) = (settings::image_of(&text), &of.work.releases[&version].image) {
+        text = text.replace(old, new);
+    }
+    host.remote
+        .write(
+            &host.settings.file,
+            text.as_bytes(),
+            [&mode, &owner, &group],
+            false,
+        )
+        .await?;
+    of.install(&version.to_string()).await?;
+    of.wait_for(|now| now >= version).await
+}
+
+async fn undo(of: &ReleaseStep) -> Result<String, StepFailure> {
+    if of.running_version().await >= Some(of.version) {
+        return Ok("the member is now healthy and stays upgraded".to_owned());
+    }
+    if go_back::restore(of).await.is_err() {
+        // It may have been the last one, and only slow: then the cluster has the new version.
+        restart_with_release(of).await?;
+        return Ok(
+            "the old version no longer starts; the member is healthy with the new one".to_owned(),
+        );
+    }
+    Ok("the member runs its old version again".to_owned())
+}

@@ -1,0 +1,61 @@
+//! The proof: all members serve the same data. What was kept for the way back goes.
+
+use super::{PAUSE, ReleaseStep};
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
+use crate::ops::upgrade_etcd::collect_facts;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
+    StepDefinition::once("verify", run)
+        .title("Verify the etcd cluster")
+        .sentence(
+            "check that all members are healthy, with the same version and equal data; then delete the saved binaries",
+        )
+        .bind_context(of)
+}
+
+async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
+    let look = || async {
+        let view = of.work.etcd.cluster_view().await?;
+        let other = view
+            .members
+            .iter()
+            .find(|seen| collect_facts::running_version(seen) != Some(of.version));
+        Ok(other.map_or(Ok(()), |seen| {
+            Err(format!(
+                "the member {} isn't healthy with etcd {}",
+                seen.member.label(),
+                of.version
+            ))
+        }))
+    };
+    of.work
+        .cx
+        .wait()
+        .until(
+            "all etcd members",
+            (PAUSE, Duration::from_secs(60)),
+            look,
+            StepFailure::new,
+        )
+        .await?;
+    let proof = check_equal_data(of).await?;
+    let kept = of.kept_directory();
+    for member in &of.work.members {
+        member.host.remote.script(&format!("rm -rf {kept}")).await?;
+    }
+    Ok(proof)
+}
+
+pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFailure> {
+    let etcd = &of.work.etcd;
+    match etcd.compare_hashes(&etcd.members().await?).await? {
+        (revision, true) => Ok(format!("equal data at revision {revision}")),
+        (revision, false) => Err(StepFailure::new(format!(
+            "the members have different data at revision {revision}"
+        ))
+        .hint("see which one differs: kopsrun etcd status --hashes")),
+    }
+}

@@ -1,0 +1,362 @@
+//! The whole cluster at a glance: nodes, etcd, certificates, backups, and who works on it. What can't be seen is said, and
+//! hides nothing else.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::groups::{etcd_hosts, servers};
+use crate::engine::run_identity::RunIdentity;
+use crate::facts::certs::list_certs::SOON;
+use crate::facts::certs::list_certs::{
+    self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
+};
+use crate::facts::etcd::status::{self, EtcdStatus};
+use crate::facts::node;
+use crate::facts::{cluster_identity, recent_backup};
+use crate::tools::backup::schedule::JobOverview;
+use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::BackupSet;
+use kopsrun_cluster::common_cause::merge_hints;
+use kopsrun_cluster::kube::{
+    KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
+};
+use kopsrun_journal::{EventRecord, RunEnd, RunEvent, RunState, RunSummary};
+use serde::{Deserialize, Serialize};
+
+/// A dead worker must not hold up the overview. The state of its node says enough.
+const WORKER_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+/// A backup older than this is told as old.
+const OLD: SignedDuration = SignedDuration::from_hours(26);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ClusterOverview {
+    pub kubernetes: Option<KubernetesOverview>,
+    pub etcd: Option<EtcdStatus>,
+    /// The certificate that ends first.
+    pub certificate: Option<ExpiringCertificate>,
+    /// How many end within 30 days, or have ended.
+    pub certificates_soon: usize,
+    pub backup: Option<BackupOverview>,
+    /// This user's scheduled backups of the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<JobOverview>,
+    /// Runs of this controller that work now, or were killed or got stuck and wait for somebody.
+    pub runs: Vec<RunningOperation>,
+    /// What is wrong, or can't be seen.
+    pub problems: Vec<String>,
+    /// What to do about the problems.
+    #[serde(default)]
+    pub advice: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct KubernetesOverview {
+    pub version: String,
+    pub through: Option<String>,
+    pub nodes: Vec<NodeLine>,
+}
+
+/// One node.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NodeLine {
+    pub name: String,
+    /// `True`, `False`, or `Unknown`: its kubelet is silent.
+    pub ready: String,
+    pub roles: Vec<String>,
+    pub version: String,
+    pub address: String,
+    pub cordoned: Option<NodeCordon>,
+    pub taints: Vec<NodeTaint>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ExpiringCertificate {
+    pub node: String,
+    pub place: String,
+    pub days: i64,
+}
+
+/// The newest set, and the newest from which an etcd was started.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BackupOverview {
+    pub newest: String,
+    pub taken: Timestamp,
+    pub verified: Option<String>,
+    pub verified_taken: Option<Timestamp>,
+    /// No API server has read the Kubernetes objects of the verified set.
+    #[serde(default)]
+    pub etcd_only: bool,
+    /// Of the last full drill, which may have been of an older set.
+    #[serde(default)]
+    pub recovery: Option<kopsrun_backup::RecoveryTime>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct RunningOperation {
+    pub id: String,
+    pub command: String,
+    pub by: String,
+    /// Nobody works on it any more.
+    pub waits: bool,
+}
+
+/// Look at everything at once. Changes nothing and needs no lock.
+pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
+    with_certificates(&site.for_report()).await.0
+}
+
+/// The same, and every certificate that was seen.
+pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, CertificateListing) {
+    let limits = ExpiryLimits::warn_within(SOON);
+    let planes = servers(site);
+    let (meant, hosts, kubernetes, etcd, mut listing, of_workers) = tokio::join!(
+        cluster_identity::expected_cluster(site),
+        RunIdentity::read_from_hosts(site),
+        kubernetes(site),
+        status::etcd(site),
+        list_certs::list(site, &planes, &[], limits),
+        list_worker_certificates(site, &planes, limits)
+    );
+    listing.certificates.extend(of_workers);
+    listing.sort();
+    let mut problems = list_certs::describe_unread(&listing.unread);
+    let mut advice = listing.advice.clone();
+    // If none of its hosts can be read, that is the whole reason why a part can't be seen.
+    let is_unread = |host: &str| listing.unread.iter().any(|(name, _)| name == host);
+    let mut report = |part: &str, hosts: &[String], why: StepFailure| {
+        if hosts.is_empty() || !hosts.iter().all(|host| is_unread(host)) {
+            problems.push(format!("{part}: {}", why.message));
+            advice.extend(why.hints);
+        }
+    };
+    let kubernetes = kubernetes.map_err(|why| report("Kubernetes", &api_hosts(site), why));
+    let etcd = etcd.map_err(|why| report("etcd", &etcd_hosts(site), why));
+    let (kubernetes, etcd) = (kubernetes.ok(), etcd.ok());
+    problems.extend(
+        kubernetes
+            .iter()
+            .flat_map(|k| &k.nodes)
+            .filter_map(node_problem),
+    );
+    for line in listing
+        .certificates
+        .iter()
+        .filter(|line| line.locks_kubelet_out())
+    {
+        problems.push(format!(
+            "the kubelet's client certificate on {} has expired",
+            line.node
+        ));
+        advice.push(renew_kubelet_hint(&line.node));
+    }
+    problems.dedup();
+    problems.extend(etcd.iter().flat_map(ailing));
+    if etcd
+        .as_ref()
+        .is_some_and(|etcd| !etcd.view.voters().has_quorum())
+    {
+        advice.push("recover etcd with the least data loss: kopsrun recover".to_owned());
+    }
+    let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
+    let sets = meant
+        .clone()
+        .and_then(|meant| recent_backup::sets(site, meant.as_ref()));
+    let backup = match sets.map(|sets| newest(&sets)) {
+        Ok(backup) => backup,
+        Err(why) => {
+            problems.push(format!("backups: {why}"));
+            None
+        }
+    };
+    let jobs = site.schedules.list_for_cluster(&site.cluster);
+    let jobs = jobs.unwrap_or_else(|why| {
+        problems.push(format!("backups: the scheduled jobs can't be read: {why}"));
+        Vec::new()
+    });
+    for job in jobs.iter().filter(|job| job.last_error.is_some()) {
+        problems.push(format!("schedule: the last run of {} failed", job.name));
+    }
+    let meant = meant.ok().flatten();
+    let identity = meant
+        .iter()
+        .map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint))
+        .fold(hosts, RunIdentity::merge);
+    let mut runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
+    runs.retain(|run| !was_locked_out(site, run));
+    let overview = ClusterOverview {
+        certificate: listing
+            .certificates
+            .iter()
+            .find(|line| line.is_relied_on())
+            .map(|line| ExpiringCertificate {
+                node: line.node.clone(),
+                place: line.found.place.clone(),
+                days: line.days,
+            }),
+        certificates_soon: listing.certificates.iter().filter(soon).count(),
+        kubernetes,
+        etcd,
+        backup,
+        jobs,
+        runs: latest(&runs).filter_map(open).collect(),
+        problems,
+        advice: merge_hints(&advice),
+    };
+    (overview, listing)
+}
+
+async fn list_worker_certificates(
+    site: &ClusterSite,
+    servers: &[String],
+    limits: ExpiryLimits,
+) -> Vec<CertificateLine> {
+    let workers = groups::workers(site)
+        .into_iter()
+        .filter(|host| !servers.contains(host));
+    let each = workers.map(|host| async move {
+        let hosts = [host];
+        tokio::time::timeout(WORKER_LIMIT, list_certs::list(site, &hosts, &[], limits)).await
+    });
+    let listings = join_all(each).await.into_iter().flatten();
+    listings.flat_map(|listing| listing.certificates).collect()
+}
+
+/// `--within 0` leaves the certificates that are valid, so no control plane is restarted for it.
+pub(super) fn renew_kubelet_hint(host: &str) -> String {
+    format!("renew it: kopsrun certs renew --within 0 --limit {host}")
+}
+
+/// Hosts through which the API server is reached: none with a kubeconfig.
+pub(super) fn api_hosts(site: &ClusterSite) -> Vec<String> {
+    match site.kubeconfig {
+        Some(_) => Vec::new(),
+        None => groups::planes(site),
+    }
+}
+
+async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailure> {
+    let kube: KubeClient = node::open(site).await?;
+    let (version, all) = tokio::try_join!(kube.version(), kube.nodes())?;
+    let planes = groups::planes(site);
+    let members = etcd_hosts(site);
+    let is = |node: &Node, host: &str| node::find(site, std::slice::from_ref(node), host).is_some();
+    let line = |node: &Node| {
+        let mut roles = roles(node);
+        let is_plane = planes.iter().any(|host| is(node, host));
+        if is_plane && !roles.iter().any(|r| r == "control-plane" || r == "master") {
+            roles.push("control-plane".to_owned());
+        }
+        let is_member = members.iter().any(|host| is(node, host));
+        if is_member && !roles.iter().any(|r| r == "etcd") {
+            roles.push("etcd".to_owned());
+        }
+        NodeLine {
+            name: node::name(node).to_owned(),
+            ready: ready(node).to_owned(),
+            roles,
+            version: kubelet_version(node).to_owned(),
+            address: node::addresses(node).next().unwrap_or_default().to_owned(),
+            cordoned: cordoned_by(node),
+            taints: taints(node),
+        }
+    };
+    Ok(KubernetesOverview {
+        version,
+        through: kube.host(),
+        nodes: all.iter().map(line).collect(),
+    })
+}
+
+/// What labels say: `node-role.kubernetes.io/control-plane`.
+fn roles(node: &Node) -> Vec<String> {
+    let labels = node.metadata.labels.iter().flatten();
+    labels
+        .filter_map(|(key, _)| key.strip_prefix("node-role.kubernetes.io/"))
+        .map(str::to_owned)
+        .collect()
+}
+
+fn node_problem(node: &NodeLine) -> Option<String> {
+    match node.ready.as_str() {
+        "True" => None,
+        "False" => Some(format!("{} is NotReady", node.name)),
+        _ => Some(format!(
+            "the kubelet on {} has stopped reporting",
+            node.name
+        )),
+    }
+}
+
+fn ailing(status: &EtcdStatus) -> Vec<String> {
+    let has_quorum = status.view.voters().has_quorum();
+    let sick = status.view.failed_members();
+    let sick = sick.map(|seen| format!("etcd member {} is unhealthy", seen.member.label()));
+    let lost = (!has_quorum).then(|| "etcd has lost its quorum: no writes are possible".to_owned());
+    let alarms = status
+        .view
+        .alarms
+        .iter()
+        .map(|a| format!("etcd alarm: {a}"));
+    let split = status.split.clone().into_iter();
+    split.chain(lost).chain(sick).chain(alarms).collect()
+}
+
+/// Of sets in their order, the oldest first.
+fn newest(sets: &[BackupSet]) -> Option<BackupOverview> {
+    let newest = sets.last()?;
+    let proven = sets.iter().rev().find(|set| set.mark().is_some());
+    Some(BackupOverview {
+        newest: newest.manifest.set.clone(),
+        taken: newest.manifest.taken,
+        verified: proven.map(|set| set.manifest.set.clone()),
+        verified_taken: proven.map(|set| set.manifest.taken),
+        etcd_only: proven.is_some_and(|set| set.mark().is_some_and(|m| set.lacks_api_check(&m))),
+        recovery: (sets.iter().filter_map(|set| set.mark()?.recovery)).max_by_key(|time| time.at),
+    })
+}
+
+impl BackupOverview {
+    /// Whether a night went by without one.
+    pub fn is_old(&self, now: Timestamp) -> bool {
+        now.duration_since(self.taken) > OLD
+    }
+}
+
+/// Such a run has seen nothing of the cluster, so it must not hide the run that had the lock.
+fn was_locked_out(site: &ClusterSite, run: &RunSummary) -> bool {
+    let is_locked =
+        |record: &EventRecord| matches!(record.event, RunEvent::RunFinished { exit_code: 6, .. });
+    run.state == RunState::Ended(RunEnd::Refused)
+        && kopsrun_journal::open(&site.runs, &run.meta.id)
+            .is_ok_and(|(_, records)| records.last().is_some_and(is_locked))
+}
+
+/// Of runs that set out to do the same, the last one tells how that stands: what it finished, no other waits for.
+fn latest(runs: &[RunSummary]) -> impl Iterator<Item = &RunSummary> {
+    let same = |a: &RunSummary, b: &RunSummary| {
+        (&a.meta.command, &a.meta.options) == (&b.meta.command, &b.meta.options)
+    };
+    let later = move |index: usize, run| runs[index + 1..].iter().any(|other| same(run, other));
+    let all = runs.iter().enumerate();
+    all.filter(move |(index, run)| !later(*index, run))
+        .map(|(_, run)| run)
+}
+
+fn open(run: &RunSummary) -> Option<RunningOperation> {
+    let waits = match run.state {
+        RunState::Running => false,
+        RunState::Killed | RunState::Ended(RunEnd::Stuck) => true,
+        RunState::Ended(_) => return None,
+    };
+    // Nobody has to do anything about a play or a mere plan that was killed.
+    if waits && (run.meta.is_repeated() || run.meta.only_plans()) {
+        return None;
+    }
+    Some(RunningOperation {
+        id: run.meta.id.clone(),
+        command: run.meta.short_line(),
+        by: format!("{}@{}", run.meta.user, run.meta.host),
+        waits,
+    })
+}

@@ -1,0 +1,396 @@
+//! What is wrong with the cluster as a whole: etcd, Kubernetes, certificates, backups, and what was left undone.
+
+use super::{CLUSTER, DoctorFinding, FindingState, without_host};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::groups::etcd_hosts;
+use crate::facts::certs::list_certs::SOON;
+use crate::facts::certs::list_certs::{
+    CertificateLine, CertificateListing, CertificateState as Ending,
+};
+use crate::facts::etcd::status::{EtcdStatus, SPLIT_ADVICE};
+use crate::facts::node;
+use crate::ops::upgrade::is_supported_skew;
+use crate::reports::cluster_status::{
+    BackupOverview, ClusterOverview, KubernetesOverview, api_hosts, renew_kubelet_hint,
+};
+use crate::tools::backup::schedule::JobOverview;
+use crate::wording::count_of;
+use jiff::Timestamp;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::{MemberHealth, ObservedMember};
+use kopsrun_language::inventory::HostName;
+
+const RECOVER: &str = "recover with the least data loss: kopsrun recover";
+
+fn of_all(what: &'static str, state: FindingState, told: impl Into<String>) -> DoctorFinding {
+    DoctorFinding::new(CLUSTER, what, state, told)
+}
+
+/// `entered`: whether a host lets us in; what is wrong with the others is told already.
+pub(super) fn check_cluster(
+    site: &ClusterSite,
+    overview: &ClusterOverview,
+    certificates: &CertificateListing,
+    entered: impl Fn(&str) -> bool,
+) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    let is_cut_off = |hosts: Vec<String>| !hosts.is_empty() && !hosts.iter().any(|h| entered(h));
+    let mut unchecked = Vec::new();
+    match &overview.etcd {
+        Some(etcd) => findings.extend(members(etcd, &entered)),
+        None if is_cut_off(etcd_hosts(site)) => unchecked.push("etcd"),
+        None if !etcd_hosts(site).is_empty() => findings.push(
+            of_all(
+                "etcd",
+                FindingState::Bad,
+                unavailable_reason(overview, "etcd"),
+            )
+            .advise(RECOVER),
+        ),
+        None => findings.push(
+            of_all(
+                "etcd",
+                FindingState::Warning,
+                "the inventory has no host in the group etcd",
+            )
+            .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
+        ),
+    }
+    match &overview.kubernetes {
+        Some(kubernetes) => findings.extend(nodes_of(site, kubernetes, certificates)),
+        None if is_cut_off(api_hosts(site)) => unchecked.push("Kubernetes"),
+        None if !groups::planes(site).is_empty() || site.kubeconfig.is_some() => findings.push(
+            of_all(
+                "kubernetes",
+                FindingState::Bad,
+                unavailable_reason(overview, "Kubernetes"),
+            )
+            .advise("check that an API server is running: journalctl -u kube-apiserver (for a static pod: crictl logs)"),
+        ),
+        None => findings.push(
+            of_all(
+                "kubernetes",
+                FindingState::Warning,
+                "the inventory has no host in the group kube_control_plane",
+            )
+            .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
+        ),
+    }
+    // Backup sets are matched to the cluster by its identity, which its hosts have.
+    let is_unidentified = unchecked.contains(&"etcd") && overview.backup.is_none();
+    if is_unidentified {
+        unchecked.push("backups");
+    }
+    if !unchecked.is_empty() {
+        let told = format!(
+            "not checked, because no host is usable: {}",
+            unchecked.join(", ")
+        );
+        findings.push(of_all("access", FindingState::Warning, told));
+    }
+    findings.extend(expiry_findings(certificates));
+    for (host, why) in certificates.unread.iter().filter(|(host, _)| entered(host)) {
+        findings.push(
+            DoctorFinding::new(
+                host,
+                "certificates",
+                FindingState::Warning,
+                format!(
+                    "the certificates can't be read: {}",
+                    without_host(host, why)
+                ),
+            )
+            .advise("see the details: kopsrun certs list"),
+        );
+    }
+    findings.extend(match problem(overview, "backups") {
+        Some(why) => Some(of_all(
+            "backup",
+            FindingState::Bad,
+            format!("the backup sets on the controller can't be read: {why}"),
+        )
+        .advise(
+            "check the owner and permissions of the backup directory, then: kopsrun backup list",
+        )),
+        None if is_unidentified => None,
+        None => Some(backup(overview.backup.as_ref(), overview.jobs.first(), Timestamp::now())),
+    });
+    findings.extend(overview.jobs.iter().map(|job| match job.last_error {
+        None => of_all("schedule", FindingState::Fine, job.describe()),
+        Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
+    }));
+    findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
+        let told = format!("kopsrun {} was started and has not finished", run.command);
+        of_all("runs", FindingState::Warning, told)
+            .advise(format!("resume it: kopsrun resume {}", run.id))
+    }));
+    findings
+}
+
+fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
+    let mut problems = overview.problems.iter();
+    problems.find_map(|problem| problem.strip_prefix(what)?.strip_prefix(": "))
+}
+
+/// Why this couldn't be looked at.
+fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
+    let why = problem(overview, what).unwrap_or("it can't be checked");
+    why.trim().replace('\n', " ")
+}
+
+fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFinding> {
+    let (view, voters) = (&etcd.view, etcd.view.voters());
+    // Advice for one side would harm the other.
+    if let Some(split) = &etcd.split {
+        return vec![of_all("etcd", FindingState::Bad, split.clone()).advise(SPLIT_ADVICE)];
+    }
+    let mut findings = Vec::new();
+    for seen in view.failed_members() {
+        let label = seen.member.label();
+        let start = "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node NODE";
+        let (told, advice) = match &seen.health {
+            MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
+                "is a learner that doesn't answer".to_owned(),
+                format!(
+                    "if nobody is working on it: kopsrun etcd remove {:x}",
+                    seen.member.id
+                ),
+            ),
+            MemberHealth::Sick { reason } => (format!("is unhealthy: {reason}"), start.to_owned()),
+            MemberHealth::Unstarted => ("has never started".to_owned(), start.to_owned()),
+            MemberHealth::Learning | MemberHealth::Healthy { .. } => (
+                "is a learner that was never promoted to a voter".to_owned(),
+                format!("if nobody is working on it: kopsrun etcd promote {label}"),
+            ),
+        };
+        let told = format!("etcd member {label} {told}");
+        // Without a quorum, or under an alarm, nothing that is done to one member leads out.
+        let is_alone = voters.has_quorum() && view.alarms.is_empty();
+        let advice = if is_alone { &advice } else { RECOVER };
+        findings.push(of_all("etcd", FindingState::Bad, told).advise(advice));
+    }
+    if !voters.has_quorum() {
+        let told = format!(
+            "QUORUM IS LOST: {} of {} voters are healthy, {} are needed",
+            voters.healthy,
+            voters.total,
+            voters.quorum()
+        );
+        findings.push(of_all("etcd", FindingState::Bad, told).advise(RECOVER));
+    } else if voters.total < 3 {
+        let told = format!(
+            "with {}, etcd tolerates no failure",
+            count_of(voters.total, "voter")
+        );
+        findings.push(
+            of_all("etcd", FindingState::Warning, told)
+                .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
+        );
+    } else if voters.total.is_multiple_of(2) {
+        let (all, fewer) = (voters.total, voters.total - 1);
+        let told = format!("{all} voters tolerate no more failures than {fewer}");
+        findings.push(
+            of_all("etcd", FindingState::Warning, told)
+                .advise("add or remove a member to get an odd number"),
+        );
+    }
+    let reclaim = match view.members.iter().all(ObservedMember::healthy) {
+        true => "free up space: kopsrun etcd reclaim",
+        false => RECOVER,
+    };
+    for alarm in &view.alarms {
+        findings.push(
+            of_all("etcd", FindingState::Bad, format!("alarm: {alarm}")).advise(
+                if alarm.starts_with("NOSPACE") {
+                    reclaim
+                } else {
+                    RECOVER
+                },
+            ),
+        );
+    }
+    let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
+    let largest = statuses.map(|status| status.db_size).max();
+    if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
+        let told = format!(
+            "the database size is {} MiB: etcd refuses writes at its quota of {} MiB",
+            size >> 20,
+            etcd.quota >> 20
+        );
+        findings.push(of_all("etcd", FindingState::Warning, told).advise(reclaim));
+    }
+    for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
+        let told = format!("no access to etcd: {}", without_host(host, why));
+        let advice = if why.contains("certificate") {
+            "check the host's certificates: kopsrun certs check NODE"
+        } else {
+            "see this host's layout line; if its machine is new: kopsrun replace-node NODE"
+        };
+        findings.push(DoctorFinding::new(host, "etcd", FindingState::Bad, told).advise(advice));
+    }
+    if findings.is_empty() {
+        let told = format!("{} voters, all healthy", voters.total);
+        findings.push(of_all("etcd", FindingState::Fine, told));
+    }
+    findings
+}
+
+fn nodes_of(
+    site: &ClusterSite,
+    kubernetes: &KubernetesOverview,
+    certificates: &CertificateListing,
+) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    let server = EtcdVersion::parse(&kubernetes.version);
+    let hosts = site.inventory.hosts();
+    for node in &kubernetes.nodes {
+        // Other verbs want the name that the inventory has for it.
+        let is_it = |host: &&HostName| {
+            node.name == ***host || node::address(site, host).as_ref() == Some(&node.address)
+        };
+        let host = hosts.iter().find(is_it);
+        let name = host.map_or(node.name.as_str(), |host| &**host);
+        let finding = |state, told: String| DoctorFinding::new(name, "node", state, told);
+        let mut lines = certificates.certificates.iter();
+        let is_locked_out = lines.any(|line| line.node == name && line.locks_kubelet_out());
+        match node.ready.as_str() {
+            "True" => {}
+            _ if is_locked_out => findings.push(
+                finding(FindingState::Bad, "the kubelet has stopped reporting: its client certificate has expired".to_owned())
+                    .advise(renew_kubelet_hint(name)),
+            ),
+            "False" => findings.push(
+                finding(FindingState::Bad, "the node is NotReady".to_owned())
+                    .advise(format!("see why: kubectl describe node {}", node.name)),
+            ),
+            _ => findings.push(
+                finding(FindingState::Bad, "the kubelet has stopped reporting".to_owned()).advise(format!(
+                    "on the node: systemctl restart kubelet; if the machine is lost: kopsrun replace-node {name}"
+                )),
+            ),
+        }
+        if let Some(cordon) = &node.cordoned {
+            findings.push(
+                finding(
+                    FindingState::Warning,
+                    format!("unschedulable: cordoned by {}", cordon.by),
+                )
+                .advise(format!(
+                    "when the maintenance is finished: kopsrun node uncordon {name}"
+                )),
+            );
+        }
+        let kubelet = EtcdVersion::parse(&node.version);
+        if let (Some(kubelet), Some(server)) = (kubelet, server)
+            && !is_supported_skew(kubelet, server)
+        {
+            let told =
+                format!("unsupported version skew: kubelet v{kubelet}, API server v{server}");
+            let to = match kubelet > server {
+                true => format!("upgrade the control plane first: kopsrun upgrade --to v{kubelet}"),
+                false => format!("kopsrun upgrade --to v{server} --limit {name}"),
+            };
+            findings.push(finding(FindingState::Bad, told).advise(to));
+        }
+    }
+    for host in groups::workers(site) {
+        let address = node::address(site, &host);
+        let mut all = kubernetes.nodes.iter();
+        if !all.any(|node| node.name == host || Some(&node.address) == address.as_ref()) {
+            findings.push(
+                DoctorFinding::new(
+                    &host,
+                    "node",
+                    FindingState::Warning,
+                    "the host is not a node of the cluster",
+                )
+                .advise(format!(
+                    "remove it from the inventory, or add it to the cluster: kopsrun add-node {host}"
+                )),
+            );
+        }
+    }
+    if findings.is_empty() {
+        let told = format!("{}, all Ready", count_of(kubernetes.nodes.len(), "node"));
+        findings.push(of_all("kubernetes", FindingState::Fine, told));
+    }
+    findings
+}
+
+/// A line for each host: one renewal mends all of it.
+fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    let mut hosts: Vec<&str> = Vec::new();
+    let bad = |line: &&CertificateLine| {
+        line.is_relied_on() && (line.state > Ending::Fine || !line.problems.is_empty())
+    };
+    for line in certificates.certificates.iter().filter(bad) {
+        if hosts.contains(&line.node.as_str()) {
+            continue;
+        }
+        hosts.push(&line.node);
+        let place = &line.found.place;
+        let (state, told) = match (line.state, line.problems.first()) {
+            (Ending::Expired, _) => (FindingState::Bad, format!("{place} has expired")),
+            (Ending::Fine, Some(problem)) => (FindingState::Warning, format!("{place}: {problem}")),
+            _ => (
+                FindingState::Warning,
+                format!("{place} expires in {}", count_of(line.days, "day")),
+            ),
+        };
+        findings.push(
+            DoctorFinding::new(&line.node, "certificates", state, told).advise(
+                "list all certificates: kopsrun certs list; renew them: kopsrun certs renew",
+            ),
+        );
+    }
+    if findings.is_empty() && !certificates.certificates.is_empty() {
+        let told = format!("none expires within {} days", SOON.as_hours() / 24);
+        findings.push(of_all("certificates", FindingState::Fine, told));
+    }
+    findings
+}
+
+fn run_job(job: &JobOverview) -> String {
+    format!(
+        "run the job and see its output: kopsrun backup schedule run {}",
+        job.name
+    )
+}
+
+fn backup(
+    backup: Option<&BackupOverview>,
+    job: Option<&JobOverview>,
+    now: Timestamp,
+) -> DoctorFinding {
+    let advice = |without_job: &str| job.map_or_else(|| without_job.to_owned(), run_job);
+    let Some(backup) = backup else {
+        return of_all("backup", FindingState::Bad, "no backup on this controller")
+            .advise(advice("take one: kopsrun backup create; every night: kopsrun backup schedule add etcd-backup --every 1d --drill"));
+    };
+    let days = now.duration_since(backup.taken).as_hours() / 24;
+    if backup.is_old(now) {
+        return of_all(
+            "backup",
+            FindingState::Warning,
+            format!("the newest backup is {} old", count_of(days, "day")),
+        )
+        .advise(advice(
+            "take one every night: kopsrun backup schedule add etcd-backup --every 1d --drill",
+        ));
+    }
+    match &backup.verified {
+        Some(_) => of_all(
+            "backup",
+            FindingState::Fine,
+            "a recent backup and a verified backup exist",
+        ),
+        None => of_all(
+            "backup",
+            FindingState::Warning,
+            "no backup has been verified",
+        )
+        .advise("verify the newest with a restore drill: kopsrun backup drill"),
+    }
+}

@@ -1,0 +1,45 @@
+//! etcd 3.5.1 to 3.5.19 keeps a promoted member as a learner in its database, and 3.6 then doesn't start
+//! (<https://github.com/etcd-io/etcd/issues/19557>).
+
+use super::{CLUSTER, DoctorFinding, FindingState};
+use crate::engine::cluster_site::ClusterSite;
+use crate::steps::members;
+use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::etcd::etcd_settings;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::quote;
+
+/// Searched on the host: the database may be too large to bring. These versions never store a promotion, so a free page says the same.
+pub(super) async fn check(
+    site: &ClusterSite,
+    view: &ClusterView,
+    hosts: &[&str],
+) -> Option<DoctorFinding> {
+    let is_affected = |host: &str| {
+        let version =
+            EtcdVersion::parse(&members::of_host(site, view, host)?.status.as_ref()?.version)?;
+        Some(version.minor == 5 && (1..20).contains(&version.patch))
+    };
+    let remote = site
+        .host(hosts.iter().find(|host| is_affected(host) == Some(true))?)
+        .await
+        .ok()?;
+    let settings = etcd_settings::settings(&remote).await.ok()??;
+    let script = format!(
+        r#"LC_ALL=C timeout 20 grep -zoE '"id":[0-9]+,"peerURLs":[^]]*],"isLearner":true' {}/member/snap/db | tr '\0' '\n' | sort -u"#,
+        quote(settings.data_dir()?)
+    );
+    let found = remote.script(&script).await.ok()?;
+    let voter = view
+        .members
+        .iter()
+        .find(|seen| !seen.member.learner && found.contains(&format!(":{},", seen.member.id)))?;
+    let told = format!(
+        "{} is a voter, but the stored member list has it as a learner: etcd 3.6 would not start",
+        voter.member.label()
+    );
+    Some(
+        DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, told)
+            .advise("the upgrade to 3.6 repairs this: kopsrun etcd upgrade --to 3.6 --plan"),
+    )
+}

@@ -1,0 +1,6 @@
+//! What is shown to people: `status`, `doctor`, `certs check`. Nothing here changes a host.
+
+pub mod check_certs;
+pub mod cluster_status;
+pub mod discover;
+pub mod doctor;

@@ -1,0 +1,249 @@
+//! What all steps of a creation share.
+
+use super::kubeadm_config::{KubeadmDocuments, NodeRegistration};
+use super::machine_state::{CreationMark, CreationState, DIR};
+use super::{ClusterSeed, SeedFile};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::node::{self, api};
+use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use crate::facts::urls::url_host;
+use crate::steps::labels_taints::NodeMarks;
+use futures::future::{join_all, try_join_all};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::{KubeClient, NodeTaint, PORT};
+use std::time::Duration;
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// A machine on its way to be a node of the new cluster.
+pub(super) struct PlannedNode {
+    pub(super) remote: RemoteHost,
+    pub(super) registration: NodeRegistration,
+    pub(super) marks: NodeMarks,
+}
+
+pub(super) struct CreateContext {
+    pub(super) cx: RunContext,
+    pub(super) spec: ClusterSpec,
+    /// For anything that has to start: its image may be pulled first.
+    pub(super) patience: Duration,
+    pub(super) version: EtcdVersion,
+    pub(super) mark: CreationMark,
+    pub(super) documents: KubeadmDocuments,
+    pub(super) seed_files: Vec<SeedFile>,
+    /// The machine of `kubeadm init` comes first.
+    pub(super) nodes: Vec<PlannedNode>,
+}
+
+impl PlannedNode {
+    async fn new(site: &ClusterSite, spec: &ClusterSpec, host: &str) -> Result<Self, StepFailure> {
+        let address = node::address(site, host).ok_or_else(|| {
+            StepFailure::new(format!("the IP address of {host} is unknown"))
+                .hint("set `ip` for it in the inventory")
+        })?;
+        let mut marks = NodeMarks::default();
+        // As kubespray does it: what isn't in kube_node takes no pods.
+        if !spec.workers.iter().any(|worker| worker == host) {
+            marks.taints.push(NodeTaint {
+                key: "node-role.kubernetes.io/control-plane".to_owned(),
+                value: String::new(),
+                effect: "NoSchedule".to_owned(),
+            });
+        }
+        let marks = marks.with_inventory(site, host)?;
+        let ignored = (site.value)(host, "kubeadm_ignore_preflight_errors")?;
+        let ignored = ignored
+            .map(serde_json::from_value)
+            .transpose()
+            .map_err(|_| {
+                StepFailure::new(format!(
+                    "{host}: `kubeadm_ignore_preflight_errors` must be a list such as [NumCPU]"
+                ))
+            })?;
+        Ok(Self {
+            remote: site.host(host).await?,
+            registration: NodeRegistration {
+                name: host.to_lowercase(),
+                address,
+                is_plane: spec.is_plane(host),
+                taints: marks.taints.clone(),
+                ignored_errors: ignored.unwrap_or_default(),
+            },
+            marks,
+        })
+    }
+
+    pub(super) fn host(&self) -> &str {
+        &self.remote.name
+    }
+
+    pub(super) async fn read_state(&self) -> Result<CreationState, StepFailure> {
+        CreationState::read(&self.remote).await
+    }
+
+    /// Into the directory of the mark, with which it goes. Returns the path.
+    pub(super) async fn write_file(&self, name: &str, text: &str) -> Result<String, StepFailure> {
+        let (path, rights) = (format!("{DIR}/{name}"), ["0600", "root", "root"]);
+        self.remote
+            .write(&path, text.as_bytes(), rights, false)
+            .await?;
+        Ok(path)
+    }
+}
+
+impl CreateContext {
+    pub(super) async fn new(
+        cx: &RunContext,
+        spec: &ClusterSpec,
+        seed: Option<ClusterSeed>,
+        (init_host, states): (&str, &[CreationState]),
+        patience: Duration,
+    ) -> Result<Self, StepFailure> {
+        let version = spec.require_version()?;
+        let init = states
+            .iter()
+            .find(|state| state.host == init_host && spec.is_plane(init_host));
+        let init = init.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{init_host} is not a control-plane host of the inventory"
+            ))
+        })?;
+        let mut hosts = spec.hosts();
+        hosts.sort_by_key(|host| host != init_host);
+        let nodes = hosts
+            .iter()
+            .map(|host| PlannedNode::new(&cx.site, spec, host));
+        let origin = seed.as_ref().map(|seed| seed.origin.clone());
+        let seed = seed.unwrap_or_default();
+        Ok(Self {
+            nodes: try_join_all(nodes).await?,
+            cx: cx.clone(),
+            spec: spec.clone(),
+            patience,
+            version,
+            mark: CreationMark {
+                init_host: init_host.to_owned(),
+                init_machine: init.machine_id().to_owned(),
+                origin,
+            },
+            documents: KubeadmDocuments::new(spec, version, &seed),
+            seed_files: seed.files,
+        })
+    }
+
+    pub(super) fn has_seed(&self) -> bool {
+        self.mark.origin.is_some()
+    }
+
+    pub(super) fn init_node(&self) -> &PlannedNode {
+        &self.nodes[0]
+    }
+
+    pub(super) fn planes(&self) -> impl Iterator<Item = &PlannedNode> {
+        self.nodes.iter().filter(|node| node.registration.is_plane)
+    }
+
+    /// Nodes join through it: the endpoint may lead to an API server that isn't there yet.
+    pub(super) fn init_server(&self) -> String {
+        format!(
+            "https://{}:{PORT}",
+            url_host(&self.init_node().registration.address)
+        )
+    }
+
+    pub(super) fn endpoint_url(&self) -> String {
+        format!("https://{}", self.spec.endpoint.host_and_port())
+    }
+
+    /// For `admin.conf`. kopsrun takes the port of the API servers from that file, and a load balancer may have another.
+    pub(super) fn admin_server(&self) -> String {
+        match self.spec.endpoint {
+            ApiEndpoint::External { port: PORT, .. } => self.endpoint_url(),
+            _ => format!("https://127.0.0.1:{PORT}"),
+        }
+    }
+
+    pub(super) fn describe_endpoint(&self) -> String {
+        match self.spec.endpoint {
+            ApiEndpoint::External { .. } => self.spec.endpoint.host_and_port(),
+            ApiEndpoint::LocalBalancer { .. } => "nginx on each worker node".to_owned(),
+        }
+    }
+
+    /// The pods' range, the services' range and the DNS domain, as kubeadm gets them.
+    pub(super) fn networking(&self) -> [&str; 3] {
+        let networking = &self.documents.cluster["networking"];
+        ["podSubnet", "serviceSubnet", "dnsDomain"]
+            .map(|key| networking[key].as_str().unwrap_or_default())
+    }
+
+    /// What can't change once `kubeadm init` has ended. The stage `joined` records it.
+    pub(super) fn describe_fixed_settings(&self) -> String {
+        let [pods, services, domain] = self.networking().map(str::escape_debug);
+        format!(
+            "version {}, endpoint {}, pods {pods}, services {services}, domain {domain}",
+            self.version,
+            self.spec.endpoint.host_and_port()
+        )
+    }
+
+    pub(super) async fn open_kube(&self) -> Result<KubeClient, StepFailure> {
+        let look = async || {
+            Ok(api::plane(&self.cx.site, self.init_node().host())
+                .await
+                .map_err(|why| why.message))
+        };
+        self.wait_until("the API server", look).await
+    }
+
+    /// Only on a machine that has the mark, and never two at a time. The functions of `functions.sh` are there.
+    pub(super) async fn run_script(
+        &self,
+        node: &PlannedNode,
+        script: &str,
+    ) -> Result<String, StepFailure> {
+        let header = self.mark.script_header();
+        Ok(node
+            .remote
+            .script(&format!("{header}require_mark\n{script}"))
+            .await?)
+    }
+
+    /// `look` says why not yet.
+    pub(super) async fn wait_until<T, F>(
+        &self,
+        what: &str,
+        look: impl Fn() -> F,
+    ) -> Result<T, StepFailure>
+    where
+        F: Future<Output = Result<Result<T, String>, StepFailure>>,
+    {
+        let late = |why| {
+            StepFailure::new(format!(
+                "{what} isn't ready after {} s: {why}",
+                self.patience.as_secs()
+            ))
+            .hint("check the log on the machine: journalctl -u kubelet")
+        };
+        self.cx
+            .wait()
+            .until(what, (PAUSE, self.patience), look, late)
+            .await
+    }
+}
+
+/// All at once. One that fails doesn't stop the others in the middle.
+pub(super) async fn finish_all<F>(each: impl IntoIterator<Item = F>) -> Result<(), StepFailure>
+where
+    F: Future<Output = Result<(), StepFailure>>,
+{
+    join_all(each).await.into_iter().collect()
+}
+
+pub(super) async fn read_states(
+    nodes: Vec<&PlannedNode>,
+) -> Result<Vec<CreationState>, StepFailure> {
+    try_join_all(nodes.into_iter().map(PlannedNode::read_state)).await
+}

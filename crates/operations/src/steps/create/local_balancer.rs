@@ -1,0 +1,90 @@
+//! nginx on a worker node, between its clients and all API servers. Laid out as kubespray does it, so that
+//! [`crate::node::api_route::balancers`] keeps it up to date and `add-node` copies it.
+
+use crate::engine::StepFailure;
+use crate::facts::urls::url_host;
+use constcat::concat;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::layout::MANIFESTS;
+use serde_json::json;
+
+const SETTINGS: &str = "/etc/nginx/nginx.conf";
+const MANIFEST: &str = concat!(MANIFESTS, "/nginx-proxy.yml");
+/// Prints a line where the machine has an nginx for something else.
+pub(super) const FIND_OTHER_NGINX: &str = "[ ! -e /etc/nginx/nginx.conf ] || grep -q kube_apiserver /etc/nginx/nginx.conf || echo other-nginx";
+
+fn format_settings(addresses: &[String]) -> String {
+    let servers = addresses.iter();
+    let servers = servers.map(|address| format!("    server {}:{PORT};", url_host(address)));
+    format!(
+        "error_log stderr notice;
+worker_processes 2;
+worker_rlimit_nofile 16384;
+worker_shutdown_timeout 10s;
+
+events {{
+  worker_connections 8192;
+}}
+
+stream {{
+  upstream kube_apiserver {{
+    least_conn;
+{}
+  }}
+
+  server {{
+    listen 127.0.0.1:{PORT};
+    proxy_pass kube_apiserver;
+    proxy_timeout 10m;
+    proxy_connect_timeout 1s;
+  }}
+}}
+",
+        servers.collect::<Vec<_>>().join("\n")
+    )
+}
+
+fn format_manifest(image: &str) -> String {
+    let pod = json!({
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": { "name": "nginx-proxy", "namespace": "kube-system", "labels": { "k8s-app": "kube-nginx" } },
+        "spec": {
+            "hostNetwork": true,
+            "priorityClassName": "system-node-critical",
+            "containers": [{
+                "name": "nginx-proxy",
+                "image": image,
+                "imagePullPolicy": "IfNotPresent",
+                "resources": { "requests": { "cpu": "25m", "memory": "32M" } },
+                "volumeMounts": [{ "name": "etc-nginx", "mountPath": "/etc/nginx", "readOnly": true }],
+            }],
+            "volumes": [{ "name": "etc-nginx", "hostPath": { "path": "/etc/nginx" } }],
+        },
+    });
+    format!("{pod:#}\n")
+}
+
+/// It starts with the kubelet. `addresses`: those of the control-plane nodes.
+pub(super) async fn write_files(
+    remote: &RemoteHost,
+    image: &str,
+    addresses: &[String],
+) -> Result<(), StepFailure> {
+    let script = format!("{FIND_OTHER_NGINX}; mkdir -p /etc/nginx {MANIFESTS}");
+    if !remote.script(&script).await?.is_empty() {
+        return Err(StepFailure::new(format!(
+            "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",
+            remote.name
+        )));
+    }
+    for (path, text) in [
+        (SETTINGS, format_settings(addresses)),
+        (MANIFEST, format_manifest(image)),
+    ] {
+        let rights = ["0644", "root", "root"];
+        remote.write(path, text.as_bytes(), rights, false).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! Empty machines become a kubeadm cluster. Everything that runs there is kubeadm's, the distribution's and the add-ons' own.
+//!
+//! Nothing is ever reset. Each machine is marked before it is changed, and an interrupted `kubeadm init` or `kubeadm join` is
+//! repeated on what it left. The marks go when the cluster is verified.
+
+mod create_context;
+pub(crate) mod kubeadm_config;
+mod local_balancer;
+mod machine_state;
+mod plan_notes;
+mod preconditions;
+pub(crate) mod prepare;
+mod presence;
+mod ranges;
+mod steps;
+
+pub(crate) use prepare::prepare_machines;
+pub use presence::{ClusterPresence, find_cluster};
+
+use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::spec::ClusterSpec;
+use crate::steps::readiness::ReadyTimeout;
+use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
+use create_context::CreateContext;
+use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_safe_types::secret::Secret;
+use serde_json::Value as Json;
+use std::sync::Arc;
+
+/// `kubeadm reset` leaves the pod network's configuration, interfaces and routes. New pods would get addresses of the old cluster.
+const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d && reboot";
+
+/// A file for all control-plane machines. Root owns it.
+pub(crate) struct SeedFile {
+    pub(crate) path: HostPath,
+    /// An empty one only has to exist: it never replaces a file.
+    pub(crate) content: Secret<Vec<u8>>,
+    pub(crate) mode: u32,
+}
+
+/// What a cluster begins with that is not new.
+///
+/// Order: mark the machines, prepare them, write `files`, `before_init`, kubeadm init (it accepts data in /var/lib/etcd), `after_init`,
+/// joins, labels, verify. The inventory's manifests are not applied: the data has the add-ons.
+#[derive(Default)]
+pub(crate) struct ClusterSeed {
+    /// Kept in the machines' mark, such as the id of a backup set. Only a seed with the same origin finishes a half-made cluster.
+    pub(crate) origin: String,
+    /// From [`choose_init_host`]. Its etcd member is named as its node (the host in lower case), at `https://<node::address>:2380`.
+    pub(crate) init_host: String,
+    /// kubeadm's documents, each instead of the one that kopsrun writes. Version, endpoint and certificate names follow the spec.
+    pub(crate) cluster_configuration: Option<Json>,
+    pub(crate) kubelet_configuration: Option<Json>,
+    pub(crate) proxy_configuration: Option<Json>,
+    pub(crate) files: Vec<SeedFile>,
+    /// containerd runs and has the control plane's images; the kubelet has no configuration yet.
+    pub(crate) before_init: PlanPart,
+    /// The API server on `init_host` runs, and kubeadm has not written to it; no other machine has joined (unless the run is a repeated one).
+    pub(crate) after_init: PlanPart,
+    /// The last steps before the machines lose their mark, so that an interrupted run reaches them too.
+    pub(crate) after_joins: PlanPart,
+}
+
+/// The machine on which `kubeadm init` runs: the one in the mark; on empty machines any control-plane host.
+pub(crate) fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -> String {
+    match presence {
+        ClusterPresence::HalfMade { init_host, .. } => init_host.clone(),
+        _ => spec.planes.first().cloned().unwrap_or_default(),
+    }
+}
+
+/// All steps from empty or half-made machines to a cluster that is verified. Refuses where a cluster exists.
+/// The caller holds the locks on the controller; there is no etcd for a cluster lock.
+pub(crate) async fn build_steps(
+    cx: &RunContext,
+    spec: &ClusterSpec,
+    mut seed: Option<ClusterSeed>,
+    ready_timeout: ReadyTimeout,
+) -> Result<PlanPart, StepFailure> {
+    preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
+    let states = presence::read_machines(&cx.site).await?;
+    let presence = presence::classify(&states)?;
+    preconditions::check_origin(&presence, seed.as_ref())?;
+    let init_host = match &seed {
+        Some(seed) => seed.init_host.clone(),
+        None => choose_init_host(spec, &presence),
+    };
+    let seed_steps = seed.as_mut().map(|seed| {
+        [
+            &mut seed.before_init,
+            &mut seed.after_init,
+            &mut seed.after_joins,
+        ]
+        .map(std::mem::take)
+    });
+    let [before_init, after_init, after_joins] = seed_steps.unwrap_or_default();
+    let work = CreateContext::new(cx, spec, seed, (&init_host, &states), ready_timeout.0).await?;
+    let work = Arc::new(work);
+    let is_verified =
+        |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
+    let last = after_joins.ends_with(Some(steps::marks::remove_step(&work)));
+    if states.iter().any(is_verified) {
+        return Ok(last);
+    }
+    preconditions::check_machines(&work, &states).await?;
+    let mut notes = plan_notes::describe_cluster(&work);
+    if presence != ClusterPresence::Absent {
+        notes.push(format!(
+            "an earlier run began this cluster on {init_host}; this run continues it, and resets nothing"
+        ));
+    }
+    let wanted = work.version.to_string();
+    let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
+    notes.extend(bundles.notes());
+    Ok(steps::build_part(&work, bundles, notes, [before_init, after_init])?.followed_by(last))
+}

@@ -1,0 +1,253 @@
+//! What has to be true of the inventory and of the machines before the first change.
+
+use super::create_context::{CreateContext, PlannedNode};
+use super::kubeadm_config::OLDEST_MINOR;
+use super::local_balancer::FIND_OTHER_NGINX;
+use super::machine_state::CreationState;
+use super::ranges::{AddressRange, check_flannel, check_overlap, read_ranges};
+use super::steps::manifests::read_manifests;
+use super::{ClusterPresence, ClusterSeed, RESET};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::node::kubeconfig::is_plain;
+use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use crate::steps::inspect_machine::NewMachineInspection;
+use futures::future::try_join_all;
+use kopsrun_cluster::quote;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// Prints a word for each problem.
+const INSPECT: &str = r#"command -v apt-get >/dev/null || command -v dnf >/dev/null || echo no-packages
+! command -v ip >/dev/null || ip -o addr show to "$address" | grep -q . || echo no-address
+[ -z "$name" ] || getent ahosts "$name" >/dev/null || echo no-name"#;
+
+pub(super) fn check_inventory(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    has_seed: bool,
+) -> Result<(), StepFailure> {
+    check_layout(spec, &groups::list_group(site).unwrap_or_default())?;
+    if has_seed {
+        return Ok(());
+    }
+    if spec.network_manifest.is_none() {
+        return Err(StepFailure::new("the inventory has no `kube_network_manifest`, and no node becomes Ready without a network add-on")
+            .hint("download the manifest of flannel, Calico or Cilium, put it beside the inventory, and set: kube_network_manifest: FILE"));
+    }
+    read_manifests(spec.manifests()).map(drop)
+}
+
+fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailure> {
+    let version = spec.require_version()?;
+    if version.major != 1 || version.minor < OLDEST_MINOR {
+        return Err(StepFailure::new(format!(
+            "the version is {version}, but a new cluster needs 1.{OLDEST_MINOR} or newer"
+        )));
+    }
+    if ![1, 3, 5].contains(&spec.planes.len()) {
+        return Err(StepFailure::new(format!(
+            "the group 'kube_control_plane' has {} hosts, but a new cluster needs 1, 3 or 5",
+            spec.planes.len()
+        ))
+        .hint("an even number of etcd members tolerates no more failures than one member less"));
+    }
+    if BTreeSet::from_iter(members) != BTreeSet::from_iter(&spec.planes) {
+        return Err(StepFailure::new("the groups 'etcd' and 'kube_control_plane' differ, but etcd runs on the control-plane nodes of a new cluster")
+            .hint(format!("list exactly these hosts in the group 'etcd': {}", spec.planes.join(", "))));
+    }
+    if !["systemd", "cgroupfs"].contains(&spec.cgroup_driver.as_str()) {
+        return Err(StepFailure::new(
+            "`kubelet_cgroup_driver` must be systemd or cgroupfs",
+        ));
+    }
+    let endpoint = spec.endpoint.host_and_port();
+    if !is_plain(&endpoint) || endpoint.contains('/') {
+        return Err(StepFailure::new(format!("the API endpoint '{endpoint}' is not a DNS name or an IP address"))
+            .hint("write it without https:// and without a port; the port goes into `loadbalancer_apiserver`"));
+    }
+    let is_name = |host: &String| {
+        host.chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c))
+    };
+    match spec.hosts().iter().find(|host| !is_name(host)) {
+        Some(host) => Err(
+            StepFailure::new(format!("'{host}' can't be the name of a node"))
+                .hint("rename the host in the inventory: use letters, digits, dots and hyphens"),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// A rebuild and a new cluster don't finish each other: one has data that the other would not expect.
+pub(super) fn check_origin(
+    presence: &ClusterPresence,
+    seed: Option<&ClusterSeed>,
+) -> Result<(), StepFailure> {
+    match presence {
+        ClusterPresence::Exists { evidence } => Err(StepFailure::new(format!(
+            "the machines already hold a cluster: {evidence}"
+        ))
+        .hint("if it is down, recover it with the least data loss: kopsrun recover")),
+        ClusterPresence::HalfMade { init_host, origin }
+            if origin.as_ref() != seed.map(|seed| &seed.origin) =>
+        {
+            let (what, command) = match origin {
+                Some(set) => (format!("a rebuild from {set}"), format!("rebuild {set}")),
+                None => ("a new cluster".to_owned(), "apply".to_owned()),
+            };
+            Err(StepFailure::new(format!(
+                "{what} was begun on {init_host} and is not finished"
+            ))
+            .hint(format!("to discard it, run on all its machines: {RESET}"))
+            .hint(format!("to finish it: kopsrun {command}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// All problems of all machines at once.
+pub(super) async fn check_machines(
+    work: &CreateContext,
+    states: &[CreationState],
+) -> Result<(), StepFailure> {
+    if !work.documents.cluster["etcd"]["external"].is_null() {
+        return Err(StepFailure::new(
+            "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
+        ));
+    }
+    let state_of = |node: &PlannedNode| states.iter().find(|state| state.host == node.host());
+    let init = state_of(work.init_node()).filter(|state| state.has_joined());
+    if let Some(begun) = init.and_then(|state| state.stage("joined"))
+        && begun != work.describe_fixed_settings()
+    {
+        return Err(StepFailure::new(format!(
+            "the cluster was begun with other settings: {begun}"
+        ))
+        .hint("restore these in the inventory until the cluster is finished")
+        .hint(format!(
+            "to discard it instead, run on all its machines: {RESET}"
+        )));
+    }
+    let ranges = read_ranges(&work.documents.cluster["networking"])?;
+    // A restored cluster keeps its ranges, good or bad.
+    if !work.has_seed() {
+        check_overlap(&ranges)?;
+        for manifest in read_manifests(&work.spec.network_manifest)? {
+            check_flannel(&ranges, &manifest)?;
+        }
+    }
+    let mut open = Vec::from_iter(&work.nodes);
+    open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));
+    let found = try_join_all(
+        open.into_iter()
+            .map(|node| list_problems(work, node, &ranges)),
+    )
+    .await?;
+    let mut problems = found.concat();
+    for (index, node) in work.nodes.iter().enumerate() {
+        let id = state_of(node).map(CreationState::machine_id);
+        for other in &work.nodes[..index] {
+            let both = format!("{} and {}", other.host(), node.host());
+            if other.registration.address == node.registration.address {
+                problems.push(format!(
+                    "{both} have the same address: set `ip` for each in the inventory"
+                ));
+            } else if id == state_of(other).map(CreationState::machine_id) {
+                problems.push(format!("{both} have the same machine ID (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot"));
+            }
+        }
+    }
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(StepFailure {
+            message: "the machines can't form a cluster yet".to_owned(),
+            hints: problems,
+        }),
+    }
+}
+
+async fn list_problems(
+    work: &CreateContext,
+    node: &PlannedNode,
+    ranges: &[(&str, AddressRange<'_>)],
+) -> Result<Vec<String>, StepFailure> {
+    let (own, address) = (&node.registration, &node.registration.address);
+    let accepts_swap = work.documents.kubelet["failSwapOn"] == false;
+    let inspection = NewMachineInspection::read_from(&node.remote).await?;
+    let mut problems = inspection.problems(&own.name, &[], accepts_swap);
+    let (name, nginx) = match &work.spec.endpoint {
+        ApiEndpoint::External { host, .. } if host.parse::<IpAddr>().is_err() => {
+            (host.as_str(), "")
+        }
+        ApiEndpoint::LocalBalancer { .. } if !own.is_plane => ("", FIND_OTHER_NGINX),
+        _ => ("", ""),
+    };
+    let script = format!(
+        "address={}; name={}\n{INSPECT}\n{nginx}",
+        quote(address),
+        quote(name)
+    );
+    for word in node.remote.script(&script).await?.lines() {
+        problems.push(match word {
+            "no-packages" => "it has neither apt nor dnf".to_owned(),
+            "no-address" => format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster"),
+            "no-name" => format!("it can't resolve the API endpoint {name}"),
+            "other-nginx" => "the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned(),
+            _ => continue,
+        });
+    }
+    for (variable, range) in ranges {
+        if address.parse().is_ok_and(|address| range.contains(address)) {
+            problems.push(format!(
+                "its address {address} is inside `{variable}` ({}): choose an unused range",
+                range.text
+            ));
+        }
+    }
+    let problems = problems
+        .iter()
+        .map(|problem| format!("{}: {problem}", node.host()));
+    Ok(problems.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_stacked_etcd_with_an_odd_count_is_created() {
+        let mut spec =
+            ClusterSpec::from_variables(&json!({ "kube_version": "1.35.1" })).expect("a spec");
+        let refusal = |spec: &ClusterSpec, members: &[String]| {
+            check_layout(spec, members).expect_err("refused").message
+        };
+        assert!(refusal(&spec, &spec.planes).contains("1, 3 or 5"));
+        spec.planes.push("cp3".to_owned());
+        assert!(refusal(&spec, &spec.planes[..1]).contains("'etcd'"));
+        assert_eq!(check_layout(&spec, &spec.planes), Ok(()));
+        spec.workers.push("w_2".to_owned());
+        assert!(refusal(&spec, &spec.planes).contains("w_2"));
+    }
+
+    #[test]
+    fn a_rebuild_and_a_new_cluster_do_not_finish_each_other() {
+        let half = |origin: Option<&str>| ClusterPresence::HalfMade {
+            init_host: "cp1".to_owned(),
+            origin: origin.map(str::to_owned),
+        };
+        let seed = ClusterSeed {
+            origin: "a".to_owned(),
+            ..ClusterSeed::default()
+        };
+        assert!(
+            check_origin(&half(None), None).is_ok()
+                && check_origin(&half(Some("a")), Some(&seed)).is_ok()
+        );
+        assert!(check_origin(&half(Some("a")), None).is_err());
+        assert!(check_origin(&half(None), Some(&seed)).is_err());
+        assert!(check_origin(&half(Some("b")), Some(&seed)).is_err());
+    }
+}

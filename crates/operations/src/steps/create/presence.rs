@@ -1,0 +1,197 @@
+//! Whether the inventory's machines hold a cluster. Their disks are asked, not an API server: a cluster that is down exists.
+
+use super::machine_state::{CreationState, DIR};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use futures::future::join_all;
+
+/// What the inventory's machines show.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClusterPresence {
+    /// Every machine was asked, and none has a trace of Kubernetes or etcd.
+    Absent,
+    /// The machines carry the mark of a creation that has not ended: `build_steps` finishes it.
+    /// `origin` is that of the seed with which it began; none: it began without one.
+    HalfMade {
+        init_host: String,
+        origin: Option<String>,
+    },
+    /// Running or down. `evidence`: "node1 has /etc/kubernetes/pki/ca.crt".
+    Exists { evidence: String },
+}
+
+/// An error where a machine that can't be asked may hold the cluster, or where the machines don't belong together.
+pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFailure> {
+    // Where there is a cluster, nobody waits for its workers.
+    let planes = read_hosts(site, &list_planes(site)).await;
+    let reachable: Vec<CreationState> = planes.into_iter().flatten().collect();
+    match classify(&reachable) {
+        Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
+        _ => classify(&read_machines(site).await?),
+    }
+}
+
+fn list_planes(site: &ClusterSite) -> Vec<String> {
+    let mut planes = groups::planes(site);
+    let mut members = groups::list_group(site).unwrap_or_default();
+    members.retain(|member| !planes.contains(member));
+    planes.extend(members);
+    planes
+}
+
+/// Of all nodes and etcd members of the inventory.
+pub(super) async fn read_machines(site: &ClusterSite) -> Result<Vec<CreationState>, StepFailure> {
+    let mut hosts = list_planes(site);
+    let mut workers = groups::workers(site);
+    workers.retain(|worker| !hosts.contains(worker));
+    hosts.extend(workers);
+    let states = read_hosts(site, &hosts).await.into_iter();
+    states.collect::<Result<_, _>>().map_err(|why| {
+        why.hint("a cluster is created only when all machines are reachable, because any of them may hold an existing one")
+    })
+}
+
+async fn read_hosts(
+    site: &ClusterSite,
+    hosts: &[String],
+) -> Vec<Result<CreationState, StepFailure>> {
+    let planes = list_planes(site);
+    let each = hosts.iter().map(async |host| {
+        let mut state = CreationState::read(&site.host(host).await?).await?;
+        state.is_plane = planes.contains(host);
+        Ok(state)
+    });
+    join_all(each).await
+}
+
+fn describe_trace(machine: &CreationState) -> String {
+    let trace = machine.traces.first().map_or("", String::as_str);
+    format!("{} has {trace}", machine.host)
+}
+
+fn refuse_machine(machine: &CreationState, why: &str) -> StepFailure {
+    StepFailure::new(format!("{}, {why}", describe_trace(machine)))
+        .hint("if the machine belongs to another cluster, remove it from the inventory")
+        .hint(format!(
+            "if its data is no longer needed, reinstall it, or run on it: {}",
+            super::RESET
+        ))
+}
+
+pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, StepFailure> {
+    let used = || machines.iter().filter(|machine| !machine.traces.is_empty());
+    let Some(any) = used().next() else {
+        return Ok(ClusterPresence::Absent);
+    };
+    // A mark counts only while the machine that it names has it too.
+    let begun = used().filter_map(CreationState::mark).find_map(|mark| {
+        let init = machines.iter().find(|machine| {
+            machine.is_plane
+                && machine.host == mark.init_host
+                && machine.machine_id() == mark.init_machine
+                && machine.mark().as_ref() == Some(&mark)
+        })?;
+        Some((init, mark))
+    });
+    let Some((init, mark)) = begun else {
+        return match used().find(|machine| machine.is_plane && machine.mark().is_none()) {
+            Some(plane) => Ok(ClusterPresence::Exists {
+                evidence: describe_trace(plane),
+            }),
+            None => Err(refuse_machine(
+                any,
+                "but the control plane of its cluster is not on the inventory's machines",
+            )),
+        };
+    };
+    // The marks of a verified cluster are being removed.
+    if !init.is_verified() {
+        if let Some(other) = used().find(|machine| machine.mark().as_ref() != Some(&mark)) {
+            let why = format!(
+                "but is not part of the cluster that was begun on {}",
+                init.host
+            );
+            return Err(refuse_machine(other, &why).hint(format!(
+                "if you have completed that cluster yourself, run on all its machines: rm -r {DIR}"
+            )));
+        }
+        let has_run = |machine: &&CreationState| machine.has_kubelet() || machine.has_etcd_data();
+        let mut others = used().filter(|machine| machine.host != init.host);
+        if let Some(other) = others.find(has_run).filter(|_| !init.has_joined()) {
+            let why = format!("but {} no longer has the cluster that it joined", init.host);
+            return Err(refuse_machine(other, &why));
+        }
+    }
+    Ok(ClusterPresence::HalfMade {
+        init_host: mark.init_host,
+        origin: mark.origin,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MARK: &str = r#"mark {"init_host":"cp2","init_machine":"id-cp2","origin":null}"#;
+    const NODE: &str = "trace /etc/kubernetes/kubelet.conf";
+    const DATA: &str = "trace /var/lib/etcd/member";
+
+    /// Of cp1, cp2 and w1.
+    fn classify_lines(lines: [&[&str]; 3]) -> Result<ClusterPresence, StepFailure> {
+        let machines = ["cp1", "cp2", "w1"]
+            .into_iter()
+            .zip(lines)
+            .map(|(host, lines)| {
+                let mut state =
+                    CreationState::parse(host, &format!("id id-{host}\n{}", lines.join("\n")));
+                state.is_plane = host != "w1";
+                state
+            });
+        classify(&machines.collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn only_machines_without_any_trace_are_empty() {
+        assert_eq!(classify_lines([&[], &[], &[]]), Ok(ClusterPresence::Absent));
+        // After `kubeadm reset`.
+        let reset = classify_lines([&[MARK], &[MARK, "joined", "verified"], &[]]);
+        assert_eq!(reset, Ok(ClusterPresence::Absent));
+        let evidence = "cp2 has /var/lib/etcd/member".to_owned();
+        let down = classify_lines([&[], &[DATA], &[]]);
+        assert_eq!(down, Ok(ClusterPresence::Exists { evidence }));
+        assert!(classify_lines([&[], &[], &[NODE]]).is_err());
+    }
+
+    #[test]
+    fn a_half_made_cluster_is_known_by_its_marks_only() {
+        let half = Ok(ClusterPresence::HalfMade {
+            init_host: "cp2".to_owned(),
+            origin: None,
+        });
+        assert_eq!(classify_lines([&[MARK], &[MARK, DATA], &[]]), half);
+        let joined: &[&str] = &[MARK, NODE, "joined"];
+        assert_eq!(classify_lines([&[MARK, DATA], joined, &[MARK, NODE]]), half);
+        assert_eq!(
+            classify_lines([&[NODE], &[MARK, NODE, "joined", "verified"], &[NODE]]),
+            half
+        );
+        // A worker can't make a cluster look unfinished.
+        let claimed = classify_lines([&[NODE], &[NODE], &[MARK, NODE]]);
+        assert!(matches!(claimed, Ok(ClusterPresence::Exists { .. })));
+    }
+
+    #[test]
+    fn machines_that_do_not_belong_together_are_refused() {
+        let joined: &[&str] = &[MARK, NODE, "joined"];
+        let foreign = classify_lines([&[DATA], joined, &[]]).expect_err("foreign data");
+        assert!(foreign.message.starts_with("cp1 has"), "{foreign}");
+        // The machine of `kubeadm init` was reinstalled, replaced or reset.
+        for init in [&[][..], &[MARK, "id other"], &[MARK, "joined"]] {
+            assert!(
+                classify_lines([&[MARK, DATA], init, &[]]).is_err(),
+                "{init:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! From prepared machines to one API server.
+
+use crate::engine::host_files;
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::spec::ApiEndpoint;
+use crate::steps::create::SeedFile;
+use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all, read_states};
+use crate::steps::create::machine_state::{CreationState, DIR};
+use futures::future::try_join_all;
+use kopsrun_cluster::quote;
+use std::sync::Arc;
+
+/// kubeadm keeps the certificates, kubeconfigs and etcd data that it finds, so it can simply run again.
+/// Only what names the endpoint is made again, where the configuration was corrected.
+const INIT: &str = r#"if [ -e $dir/joined ] && [ -e $kube/kubelet.conf ]; then exit 0; fi
+rm -f $dir/joined $dir/uploaded $dir/network $dir/addons $dir/verified
+systemctl stop kubelet
+if [ -e $dir/init.tried ] && ! cmp -s $dir/init.yaml $dir/init.tried; then
+  rm -f $kube/pki/apiserver.crt $kube/admin.conf $kube/super-admin.conf $kube/kubelet.conf
+fi
+cp $dir/init.yaml $dir/init.tried
+remove_half_written
+run_kubeadm init --config $dir/init.yaml --skip-token-print --skip-phases=preflight,show-join-command$deferred
+if [ -n "$deferred" ]; then
+  end=$(($(date +%s) + 600))
+  until kubectl --kubeconfig $kube/admin.conf --request-timeout 10s get --raw /api/v1/namespaces/kube-system >/dev/null 2>$dir/kubeadm.errors; do
+    [ "$(date +%s)" -lt $end ] || { cat $dir/kubeadm.errors >&2; exit 1; }
+    sleep 1
+  done
+  run_kubeadm init phase kubelet-finalize all --config $dir/init.yaml
+fi
+replace_server admin.conf "$endpoint" "$admin" || true
+record_stage joined "$settings""#;
+
+/// Restored data may have admission webhooks that refuse kubeadm's writes, so these wait for the seed's steps. Its add-ons stay as they are.
+/// Even `wait-control-plane` writes, so [`INIT`] waits instead.
+const DEFERRED_PHASES: &str = ",wait-control-plane,kubelet-finalize,upload-config,upload-certs,mark-control-plane,bootstrap-token,addon";
+const UPLOAD: &str = "run_kubeadm init phase upload-config all --config $dir/init.yaml
+run_kubeadm init phase mark-control-plane --config $dir/init.yaml
+run_kubeadm init phase bootstrap-token --config $dir/init.yaml --skip-token-print
+record_stage uploaded ''";
+
+pub(super) fn preflight_step(work: &Arc<CreateContext>) -> SharedStep {
+    StepDefinition::new("preflight", check_preflight, run_preflight)
+        .title("Pull the control plane's images")
+        .sentence("run kubeadm's preflight checks on all control-plane machines at once")
+        .bind_context(work)
+}
+
+/// Recorded, because the checks fail on a machine where kubeadm has begun.
+fn has_passed(state: &CreationState) -> bool {
+    state.stage("checked").is_some()
+}
+
+async fn check_preflight(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let states = read_states(work.planes().collect()).await?;
+    Ok(StepCheck::done_if(
+        states.iter().all(has_passed),
+        "the checks passed, and the images are there",
+    ))
+}
+
+async fn run_preflight(work: &CreateContext) -> Result<(), StepFailure> {
+    let each = work.planes().map(async |node| {
+        let text = work.documents.init_text(&node.registration);
+        let path = node.write_file("preflight.yaml", &text).await?;
+        let script = format!(
+            "[ -e $dir/checked ] || run_kubeadm init phase preflight --config {path}\nrecord_stage checked ''"
+        );
+        work.run_script(node, &script).await.map(drop).map_err(|why| {
+            why.hint("to accept a failed check, list its name in `kubeadm_ignore_preflight_errors`")
+        })
+    });
+    finish_all(each).await
+}
+
+pub(super) fn seed_step(work: &Arc<CreateContext>) -> Option<SharedStep> {
+    let step = StepDefinition::new("seed-files", check_seed_files, write_seed_files)
+        .title("Restore the control plane's files")
+        .sentence("write the CAs, keys and API server settings to all control-plane machines");
+    (!work.seed_files.is_empty()).then(|| step.bind_context(work))
+}
+
+async fn list_missing<'a>(
+    work: &'a CreateContext,
+    node: &PlannedNode,
+) -> Result<Vec<&'a SeedFile>, StepFailure> {
+    // Once it serves, its files are the cluster's.
+    if node.read_state().await?.has_joined() {
+        return Ok(Vec::new());
+    }
+    let paths: Vec<&str> = work
+        .seed_files
+        .iter()
+        .map(|file| file.path.as_str())
+        .collect();
+    let there = host_files::files(&node.remote, &paths).await?;
+    let is_missing = |file: &&SeedFile| {
+        let content = file.content.expose();
+        there
+            .get(file.path.as_str())
+            .is_none_or(|now| !content.is_empty() && now.bytes.expose() != content)
+    };
+    Ok(work.seed_files.iter().filter(is_missing).collect())
+}
+
+async fn check_seed_files(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let missing = try_join_all(work.planes().map(|node| list_missing(work, node))).await?;
+    Ok(StepCheck::done_if(
+        missing.iter().all(Vec::is_empty),
+        "all are in place",
+    ))
+}
+
+async fn write_seed_files(work: &CreateContext) -> Result<(), StepFailure> {
+    let each = work.planes().map(async |node| {
+        for file in list_missing(work, node).await? {
+            let path = file.path.as_str();
+            work.run_script(node, &format!("mkdir -p \"$(dirname {})\"", quote(path)))
+                .await?;
+            let mode = format!("{:04o}", file.mode & 0o777);
+            node.remote
+                .write(path, file.content.expose(), [&mode, "root", "root"], false)
+                .await?;
+        }
+        Ok(())
+    });
+    finish_all(each).await
+}
+
+pub(super) fn init_step(work: &Arc<CreateContext>) -> SharedStep {
+    StepDefinition::new("kubeadm-init", check_init, run_init)
+        .title(format!("Start the control plane on {}", work.init_node().host()))
+        .sentence(match work.has_seed() {
+            true => "run kubeadm init on the restored data: leaf certificates, etcd, API server, controllers",
+            false => "run kubeadm init: certificates, etcd, API server, controllers, kube-proxy and CoreDNS",
+        })
+        .point_of_no_return()
+        .bind_context(work)
+}
+
+async fn check_init(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let state = work.init_node().read_state().await?;
+    Ok(StepCheck::done_if(
+        state.has_joined(),
+        "kubeadm init has succeeded",
+    ))
+}
+
+async fn run_init(work: &CreateContext) -> Result<(), StepFailure> {
+    let node = work.init_node();
+    node.write_file("init.yaml", &work.documents.init_text(&node.registration))
+        .await?;
+    let script = format!(
+        "deferred={}; endpoint={}; admin={}; settings={}\n{INIT}",
+        if work.has_seed() { DEFERRED_PHASES } else { "" },
+        quote(&work.endpoint_url()),
+        quote(&work.admin_server()),
+        quote(&work.describe_fixed_settings())
+    );
+    work.run_script(node, &script)
+        .await
+        .map(drop)
+        .map_err(|mut why| {
+            if let ApiEndpoint::External { .. } = work.spec.endpoint {
+                let endpoint = work.describe_endpoint();
+                why = why.hint(format!(
+                    "{endpoint} must lead to port 6443 of {}, also from that machine",
+                    node.host()
+                ));
+            }
+            why.hint(format!(
+                "on {}, read {DIR}/kubeadm.log and: journalctl -u kubelet",
+                node.host()
+            ))
+        })
+}
+
+pub(super) fn upload_step(work: &Arc<CreateContext>) -> Option<SharedStep> {
+    let step = StepDefinition::new("kubeadm-upload", check_upload, run_upload)
+        .title("Update kubeadm's objects in the cluster")
+        .sentence("write kubeadm-config, kubelet-config and cluster-info, from which the other machines join");
+    work.has_seed().then(|| step.bind_context(work))
+}
+
+async fn check_upload(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let state = work.init_node().read_state().await?;
+    Ok(StepCheck::done_if(
+        state.stage("uploaded").is_some(),
+        "they name the new endpoint",
+    ))
+}
+
+async fn run_upload(work: &CreateContext) -> Result<(), StepFailure> {
+    work.run_script(work.init_node(), UPLOAD).await.map(drop)
+}

@@ -1,0 +1,259 @@
+//! The other machines join: control-plane nodes one at a time, as etcd demands, and the workers meanwhile.
+
+use crate::engine::host_files;
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::api_route;
+use crate::facts::etcd::status;
+use crate::facts::node::kubeconfig::KubeconfigCluster;
+use crate::facts::urls::host_and_port;
+use crate::steps::create::create_context::{CreateContext, PlannedNode, read_states};
+use crate::steps::create::machine_state::{CreationState, DIR};
+use crate::wording::count_of;
+use base64::Engine as _;
+use futures::{StreamExt, stream};
+use jiff::SignedDuration;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::kube::{KubeClient, is_ready};
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
+use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const STEP: &str = "join-nodes";
+/// How many workers join at a time. One API server answers them all.
+const WORKERS_AT_ONCE: usize = 20;
+const TOKEN_LIFE: SignedDuration = SignedDuration::from_mins(15);
+/// What all control-plane nodes have in common, below [`KUBEADM_PKI`]. Copied over SSH: `--upload-certs` would put it into etcd.
+const SHARED: [&str; 8] = [
+    "ca.crt",
+    "ca.key",
+    "sa.key",
+    "sa.pub",
+    "front-proxy-ca.crt",
+    "front-proxy-ca.key",
+    "etcd/ca.crt",
+    "etcd/ca.key",
+];
+
+/// A kubelet that has its certificate goes on: kubeadm would refuse to start one whose node is Ready. The later phases can be
+/// repeated, also with an etcd learner or voter that an earlier attempt has added.
+const JOIN: &str = r#"trap 'rm -f $dir/join.conf' EXIT
+rm -f $dir/joined
+systemctl stop kubelet
+if has_kubelet_certificate; then
+  skipped=preflight,kubelet-start
+  systemctl start kubelet
+else
+  skipped=
+  rm -f $kube/kubelet.conf $kube/bootstrap-kubelet.conf
+  $is_plane || rm -f $kube/pki/ca.crt
+fi
+if $is_plane; then
+  remove_half_written
+  run_kubeadm join phase control-plane-prepare all --config $dir/join.yaml
+  # kubeadm finds etcd with this kubeconfig, and the endpoint may be the API server that this node doesn't have yet.
+  replace_server admin.conf https:// "$init" || true
+  # The next node can join as soon as this etcd member votes. The API servers are waited for at the end.
+  skipped=${skipped:-preflight},control-plane-prepare,wait-control-plane
+fi
+run_kubeadm join --config $dir/join.yaml --skip-phases="$skipped"
+! $is_plane || replace_server admin.conf "$init" "$admin" || true"#;
+
+/// The file says that a restart is due, should the run be killed between the two.
+const USE_ENDPOINT: &str = r#"! grep -qF "server: $init" $kube/kubelet.conf || touch $dir/restart
+replace_server kubelet.conf "$init" "$endpoint" || true
+[ ! -e $dir/restart ] || { systemctl restart kubelet; rm $dir/restart; }
+record_stage joined ''"#;
+
+pub(super) fn step(work: &Arc<CreateContext>) -> Option<SharedStep> {
+    let others = work.nodes.len() - 1;
+    let step = StepDefinition::new(STEP, check_joined, join_all_nodes)
+        .title(format!("Join {}", count_of(others, "more node")))
+        .sentence("run kubeadm join with a temporary token: on control-plane nodes one at a time, on worker nodes meanwhile");
+    (others > 0).then(|| step.bind_context(work))
+}
+
+async fn check_joined(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let states = read_states(work.nodes.iter().collect()).await?;
+    Ok(StepCheck::done_if(
+        states.iter().all(CreationState::has_joined),
+        "all have joined",
+    ))
+}
+
+struct NodeJoins<'a> {
+    work: &'a CreateContext,
+    kube: KubeClient,
+    shared: BTreeMap<String, HostFile>,
+}
+
+async fn join_all_nodes(work: &CreateContext) -> Result<(), StepFailure> {
+    let paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}"));
+    let mut shared = host_files::files(
+        &work.init_node().remote,
+        &paths.each_ref().map(String::as_str),
+    )
+    .await?;
+    shared.retain(|path, _| paths.contains(path));
+    if let Some(missing) = paths.iter().find(|path| !shared.contains_key(*path)) {
+        return Err(StepFailure::new(format!(
+            "{}: {missing} is missing",
+            work.init_node().host()
+        )));
+    }
+    let joins = NodeJoins {
+        work,
+        kube: work.open_kube().await?,
+        shared,
+    };
+    let workers = work.nodes.iter().filter(|node| !node.registration.is_plane);
+    let workers: Vec<_> = workers.map(|node| joins.join_node(node)).collect();
+    let workers = stream::iter(workers).buffer_unordered(WORKERS_AT_ONCE);
+    let (planes, workers) = tokio::join!(joins.join_planes(), workers.collect::<Vec<_>>());
+    planes.and(workers.into_iter().collect())
+}
+
+impl NodeJoins<'_> {
+    /// etcd takes one learner at a time. So that of an earlier attempt is finished first, or removed if its host has left the inventory.
+    async fn join_planes(&self) -> Result<(), StepFailure> {
+        let mut planes: Vec<&PlannedNode> = self.work.planes().collect();
+        let etcd =
+            status::open_through(std::slice::from_ref(&self.work.init_node().remote)).await?;
+        for learner in etcd.members().await?.iter().filter(|member| member.learner) {
+            let is_learner = |node: &PlannedNode| {
+                let mut hosts = learner
+                    .peer_urls
+                    .iter()
+                    .filter_map(|url| host_and_port(url));
+                hosts.any(|(host, _)| host == node.registration.address)
+            };
+            match planes.iter().any(|node| is_learner(node)) {
+                true => planes.sort_by_key(|node| !is_learner(node)),
+                false => etcd.remove(learner.id).await?,
+            }
+        }
+        for node in planes {
+            self.join_node(node).await?;
+        }
+        Ok(())
+    }
+
+    async fn join_node(&self, node: &PlannedNode) -> Result<(), StepFailure> {
+        let (work, name) = (self.work, &node.registration.name);
+        work.cx.check_cancelled()?;
+        // A kubeadm that lives on from an earlier run needs its token until it ends.
+        work.run_script(node, ":").await?;
+        let state = node.read_state().await?;
+        if state.has_joined() {
+            return Ok(());
+        }
+        if state.stage("certified").is_none() {
+            self.wait_for_free_name(name).await?;
+        }
+        let joined = self.run_join(node).await;
+        let revoked = self.revoke_token(name).await;
+        joined.and(revoked).map_err(|why| {
+            why.hint(format!(
+                "on {}, read {DIR}/kubeadm.log and: journalctl -u kubelet",
+                node.host()
+            ))
+        })?;
+        self.switch_to_endpoint(node).await?;
+        work.cx.progress(format!("{} has joined", node.host()));
+        Ok(())
+    }
+
+    /// An earlier machine of this name counts as Ready for a minute, and kubeadm refuses so long.
+    async fn wait_for_free_name(&self, name: &str) -> Result<(), StepFailure> {
+        let look = async || {
+            Ok(match self.kube.node(name).await {
+                Ok(Some(node)) if is_ready(&node) => {
+                    Err("another kubelet reports under that name".to_owned())
+                }
+                Ok(_) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            })
+        };
+        self.work
+            .wait_until(&format!("the node name {name}"), look)
+            .await
+    }
+
+    /// etcd may pause while it gains a member.
+    async fn revoke_token(&self, name: &str) -> Result<(), StepFailure> {
+        let look = async || {
+            Ok(self
+                .kube
+                .revoke_bootstrap_token(name)
+                .await
+                .map_err(|error| error.to_string()))
+        };
+        self.work.wait_until("the API server", look).await
+    }
+
+    async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
+        let (work, own) = (self.work, &node.registration);
+        if own.is_plane {
+            work.run_script(node, &format!("mkdir -p {KUBEADM_PKI}/etcd"))
+                .await?;
+            for (path, file) in &self.shared {
+                let mode = if path.ends_with(".crt") {
+                    "0644"
+                } else {
+                    "0600"
+                };
+                node.remote
+                    .write(path, file.bytes.expose(), [mode, "root", "root"], false)
+                    .await?;
+            }
+        }
+        let authority = self.shared[&format!("{KUBEADM_PKI}/ca.crt")].bytes.expose();
+        let cluster = KubeconfigCluster {
+            server: work.init_server(),
+            authority: base64::engine::general_purpose::STANDARD.encode(authority),
+        };
+        let create = async || {
+            let token = self
+                .kube
+                .create_bootstrap_token(&own.name, TOKEN_LIFE)
+                .await;
+            Ok(token.map_err(|error| error.to_string()))
+        };
+        let token = work.wait_until("the API server", create).await?;
+        let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
+        let access = node.write_file("join.conf", &access).await?;
+        node.write_file("join.yaml", &own.join_text(&access))
+            .await?;
+        let script = format!(
+            "is_plane={}; init={}; admin={}\n{JOIN}",
+            own.is_plane,
+            quote(&cluster.server),
+            quote(&work.admin_server())
+        );
+        work.run_script(node, &script).await.map(drop)
+    }
+
+    /// The kubelet has joined through one API server, and must not depend on it.
+    async fn switch_to_endpoint(&self, node: &PlannedNode) -> Result<(), StepFailure> {
+        let (work, endpoint) = (self.work, self.work.endpoint_url());
+        if let Some((host, port)) = host_and_port(&endpoint).filter(|_| !node.registration.is_plane)
+        {
+            let look = async || {
+                let answers = api_route::is_ready(&node.remote, &host, port).await;
+                Ok(answers
+                    .then_some(())
+                    .ok_or_else(|| format!("no API server answers at {endpoint}")))
+            };
+            work.wait_until(&format!("the API endpoint of {}", node.host()), look)
+                .await?;
+        }
+        let script = format!(
+            "init={}; endpoint={}\n{USE_ENDPOINT}",
+            quote(&work.init_server()),
+            quote(&endpoint)
+        );
+        work.run_script(node, &script).await.map(drop)
+    }
+}

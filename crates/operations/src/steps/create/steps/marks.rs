@@ -1,0 +1,71 @@
+//! The first and the last step: machines are marked as those of a cluster that is being made.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all, read_states};
+use crate::steps::create::machine_state::DIR;
+use crate::wording::count_of;
+use std::sync::Arc;
+
+/// The plan may have waited long for its confirmation, so the machine is asked again.
+const SET: &str = r#"! has_mark || exit 0
+trace=$(list_traces | head -n 1)
+[ -z "$trace" ] || { echo "the machine is no longer empty: it has $trace" >&2; exit 1; }
+find $dir -type f ! -name lock -delete
+record_stage mark "$mark""#;
+
+pub(super) fn set_step(work: &Arc<CreateContext>) -> SharedStep {
+    StepDefinition::new("mark-machines", check_set, set_marks)
+        .title(format!(
+            "Mark {}",
+            count_of(work.nodes.len(), "empty machine")
+        ))
+        .sentence(format!(
+            "write {DIR}/mark, by which a later run recognises the unfinished cluster"
+        ))
+        .bind_context(work)
+}
+
+pub(in crate::steps::create) fn remove_step(work: &Arc<CreateContext>) -> SharedStep {
+    StepDefinition::new("remove-marks", check_removed, remove_marks)
+        .title("Remove the marks")
+        .sentence(format!("delete {DIR}: the cluster is complete"))
+        .bind_context(work)
+}
+
+async fn count_marks(work: &CreateContext) -> Result<usize, StepFailure> {
+    let states = read_states(work.nodes.iter().collect()).await?;
+    let is_ours = |mark: &_| *mark == work.mark;
+    Ok(states
+        .iter()
+        .filter_map(|state| state.mark().filter(is_ours))
+        .count())
+}
+
+async fn check_set(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    Ok(StepCheck::done_if(
+        count_marks(work).await? == work.nodes.len(),
+        "all are marked",
+    ))
+}
+
+async fn set_marks(work: &CreateContext) -> Result<(), StepFailure> {
+    let script = work.mark.script_header() + SET;
+    let set = async |node: &PlannedNode| Ok(node.remote.script(&script).await.map(drop)?);
+    finish_all(work.nodes.iter().map(set)).await
+}
+
+async fn check_removed(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+    Ok(StepCheck::done_if(
+        count_marks(work).await? == 0,
+        "none is left",
+    ))
+}
+
+/// The machine of `kubeadm init` comes last: its mark says that the cluster is verified.
+async fn remove_marks(work: &CreateContext) -> Result<(), StepFailure> {
+    let script = format!("rm -f {DIR}/mark && rm -rf {DIR}");
+    let remove = async |node: &PlannedNode| Ok(node.remote.script(&script).await.map(drop)?);
+    finish_all(work.nodes[1..].iter().map(&remove)).await?;
+    remove(work.init_node()).await
+}

@@ -1,0 +1,208 @@
+//! Puts the shares of a new node on its machine: files as they are told, certificates made for it there. Private keys are made on
+//! the machine and never leave it.
+
+use crate::engine::StepFailure;
+use crate::engine::host_files;
+use crate::facts::node::rewrite_settings::HostSubstitution;
+use crate::facts::template::node_files::{NodeFile, SiblingCertificate};
+use crate::tools::sign_certs;
+use base64::Engine as _;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_backup::find_certificates::{FileRights, HostFile, KeyState, key_of};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_cluster::quote;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Clocks of nodes may be apart: certificates are good from a little earlier.
+const SKEW: SignedDuration = SignedDuration::from_mins(5);
+/// One that ends sooner is made anew at once.
+const LEAST: SignedDuration = SignedDuration::from_hours(24);
+
+/// Put them in place. `signer` is the peer, whose authorities sign.
+pub(crate) async fn place(
+    shares: &[NodeFile],
+    remote: &RemoteHost,
+    signer: &RemoteHost,
+    adoption: &HostSubstitution,
+) -> Result<(), StepFailure> {
+    let missing = missing_files(shares, remote, adoption).await?;
+    make_directories(&missing, remote).await?;
+    for share in &missing {
+        match share {
+            NodeFile::File {
+                path,
+                content,
+                rights,
+            } => put(remote, path, content.expose(), rights).await?,
+            NodeFile::Sibling(sibling) => {
+                let is_first = shares.iter().find_map(|share| match share {
+                    NodeFile::Sibling(other) if other.key == sibling.key => {
+                        Some(other.path == sibling.path)
+                    }
+                    _ => None,
+                });
+                make(sibling, is_first == Some(false), remote, signer, adoption).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// What isn't in place yet.
+pub(crate) async fn missing_files<'a>(
+    shares: &'a [NodeFile],
+    remote: &RemoteHost,
+    adoption: &HostSubstitution,
+) -> Result<Vec<&'a NodeFile>, StepFailure> {
+    let there = read_existing(shares, remote).await?;
+    let lacks = |share: &&NodeFile| match share {
+        NodeFile::File {
+            path,
+            content,
+            rights,
+        } => !there
+            .get(path)
+            .is_some_and(|now| same_file(now, content.expose(), rights)),
+        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &there, adoption),
+    };
+    Ok(shares.iter().filter(lacks).collect())
+}
+
+/// The files of the machine at these paths, in one request.
+async fn read_existing(
+    shares: &[NodeFile],
+    remote: &RemoteHost,
+) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+    let paths = shares.iter().flat_map(|share| match share {
+        NodeFile::File { path, .. } => vec![path.as_str()],
+        NodeFile::Sibling(sibling) => vec![sibling.path.as_str(), sibling.key.as_str()],
+    });
+    let paths: Vec<&str> = paths.collect();
+    host_files::files(remote, &paths).await
+}
+
+fn same_file(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
+    now.bytes.expose() == content && now.rights() == *rights
+}
+
+/// It is made out to the new node, by the authority of now, with its key beside it: from a backup, or by an earlier try.
+fn is_valid_certificate(
+    sibling: &SiblingCertificate,
+    there: &BTreeMap<String, HostFile>,
+    adoption: &HostSubstitution,
+) -> bool {
+    let (Some(certificate), Some(key)) = (there.get(&sibling.path), there.get(&sibling.key)) else {
+        return false;
+    };
+    let (certificate, key) = (certificate.bytes.expose(), key.bytes.expose());
+    let Some(issued) = IssuedCertificate::read(certificate) else {
+        return false;
+    };
+    let covers =
+        |der, address| CertificateInfo::der(der).is_some_and(|info| info.covers_host(address));
+    // The machine may have had another address.
+    (!covers(&sibling.of.der, &adoption.from.address) || covers(&issued.der, &adoption.to.address))
+        && sibling.hosts.iter().all(|host| covers(&issued.der, host))
+        && (sibling.chain.is_empty() || IssuedCertificate::read_all(certificate).len() > 1)
+        && issued.signed_by(&sibling.authority)
+        && issued.subject == adoption.name(&sibling.of.subject)
+        && issued.not_after > Timestamp::now() + LEAST
+        && key_of(certificate, key) == KeyState::Match
+}
+
+/// `shares_key`: an earlier certificate has the same key file, so that key stays.
+async fn make(
+    sibling: &SiblingCertificate,
+    shares_key: bool,
+    remote: &RemoteHost,
+    signer: &RemoteHost,
+    adoption: &HostSubstitution,
+) -> Result<(), StepFailure> {
+    let new_key = format!("{}.new", sibling.key);
+    let keep = match shares_key {
+        true => format!("cp -- {} \"$k\"; ", quote(&sibling.key)),
+        false => String::new(),
+    };
+    let script = format!(
+        "umask 077; k={}; {keep}[ -s \"$k\" ] || openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out \"$k\" 2>/dev/null\n\
+         openssl pkey -in \"$k\" -pubout -outform DER | openssl base64 -A",
+        quote(&new_key)
+    );
+    let public = remote.script(&script).await?;
+    let public = base64::engine::general_purpose::STANDARD
+        .decode(public.trim())
+        .ok()
+        .filter(|key| !key.is_empty());
+    let public = public.ok_or_else(|| {
+        StepFailure::new(format!(
+            "{}: a private key could not be generated",
+            remote.name
+        ))
+        .hint("install openssl on that host")
+    })?;
+    let rename = |text: &str| adoption.name(text);
+    let now = Timestamp::now();
+    let lasts = sibling.of.not_after.duration_since(sibling.of.not_before);
+    // No certificate outlives its authority.
+    let end = (now + lasts).min(sibling.authority.not_after);
+    let renewal = sibling
+        .of
+        .issue_for_other_host(
+            &sibling.authority,
+            &public,
+            &rename,
+            &sibling.hosts,
+            [now - SKEW, end],
+        )
+        .map_err(StepFailure::new)?;
+    let signed =
+        sign_certs::sign(signer, &sibling.authority_key, &renewal, &sibling.authority).await?;
+    // Its key first: who is stopped in between finds no certificate, and makes it anew.
+    let [mode, owner, group] = &sibling.key_rights;
+    let script = format!(
+        "chown {} {key} && chmod {mode} {key} && mv -fT -- {key} {}",
+        quote(&format!("{owner}:{group}")),
+        quote(&sibling.key),
+        key = quote(&new_key)
+    );
+    remote.script(&script).await?;
+    let chain = [&signed].into_iter().chain(&sibling.chain);
+    let certificate: String = chain.map(IssuedCertificate::pem).collect();
+    put(
+        remote,
+        &sibling.path,
+        certificate.as_bytes(),
+        &sibling.rights,
+    )
+    .await
+}
+
+async fn put(
+    remote: &RemoteHost,
+    path: &str,
+    content: &[u8],
+    [mode, owner, group]: &FileRights,
+) -> Result<(), StepFailure> {
+    remote
+        .write(path, content, [mode, owner, group], false)
+        .await?;
+    Ok(())
+}
+
+/// The directories of these files, in one request; those that are there stay as they are.
+async fn make_directories(shares: &[&NodeFile], remote: &RemoteHost) -> Result<(), StepFailure> {
+    let paths = shares.iter().map(|share| share.path());
+    let directories = paths.filter_map(|path| Some(quote(path.rsplit_once('/')?.0)));
+    let directories: BTreeSet<String> = directories.collect();
+    if !directories.is_empty() {
+        let all: Vec<String> = directories.into_iter().collect();
+        let script = format!(
+            "for d in {}; do [ -d \"$d\" ] || mkdir -p -m 755 \"$d\" || exit; done",
+            all.join(" ")
+        );
+        remote.script(&script).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,163 @@
+//! Whether a machine is fit to become a node, before anything is changed on it.
+
+use crate::engine::StepFailure;
+use crate::facts::node;
+use crate::facts::{kubelet, urls};
+use jiff::Timestamp;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::{Node, machine_id};
+use kopsrun_health::{clock, disk};
+use std::time::Duration;
+
+/// Free space for images and logs, in MiB.
+const ROOM: u64 = 1024;
+const CONNECT: Duration = Duration::from_secs(10);
+
+/// What one look at a machine gives.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct NewMachineInspection {
+    pub(crate) id: String,
+    /// How many seconds its clock is away from ours.
+    pub(crate) skew: i64,
+    /// MiB below /var.
+    pub(crate) free: u64,
+    pub(crate) swap: bool,
+    /// A reboot would turn swap on.
+    pub(crate) swaps_at_boot: bool,
+    pub(crate) systemd: bool,
+    /// The authority of the cluster that a kubelet there has access to, in base64.
+    pub(crate) authority: String,
+}
+
+const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
+[ ! -d /run/systemd/system ] || echo systemd
+[ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
+  awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
+  ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
+} 2>/dev/null | sed 's/.*/swap/'"#;
+
+impl NewMachineInspection {
+    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
+        let before = Timestamp::now();
+        let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
+        let (text, kernel, authority) = tokio::join!(
+            remote.script(&script),
+            remote.read_kernel(),
+            kubelet::read_authority(remote)
+        );
+        let readings = Self::read(&text?, [before, Timestamp::now()]);
+        Ok(Self {
+            swap: kernel?.has_swap,
+            authority: authority?,
+            ..readings
+        })
+    }
+
+    fn read(text: &str, asked: [Timestamp; 2]) -> Self {
+        let mut look = Self {
+            skew: clock::offset(text, asked).as_secs().abs(),
+            free: disk::read(text)
+                .get("/var")
+                .map_or(u64::MAX, |disk| disk.free_mib),
+            ..Self::default()
+        };
+        for line in text.lines() {
+            let (word, value) = line.split_once(' ').unwrap_or((line, ""));
+            match word {
+                "id" => look.id = value.to_owned(),
+                "swap" => look.swaps_at_boot = true,
+                "systemd" => look.systemd = true,
+                _ => {}
+            }
+        }
+        look
+    }
+
+    /// The machine works for a cluster that isn't that of this kubeconfig.
+    pub(crate) fn is_of_another(&self, kubeconfig: &str) -> bool {
+        kubeconfig.contains("certificate-authority-data:")
+            && !self.authority.is_empty()
+            && !kubeconfig.contains(&self.authority)
+    }
+
+    /// Why it can't become a node; each with what helps. `peer_swaps`: the other nodes live with swap.
+    pub(crate) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
+        let mut problems = Vec::new();
+        let twin = all
+            .iter()
+            .find(|other| machine_id(other) == Some(&self.id) && node::name(other) != node);
+        if let Some(twin) = twin {
+            problems.push(format!(
+                "it has the same machine ID as {} (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot",
+                node::name(twin)
+            ));
+        }
+        if !self.systemd {
+            problems.push("systemd is not running, but the kubelet needs it".to_owned());
+        }
+        if self.skew > clock::LIMIT.as_secs() {
+            problems.push(format!(
+                "its clock differs from the controller's by {} s: turn on time synchronisation",
+                self.skew
+            ));
+        }
+        if self.free < ROOM {
+            problems.push(format!(
+                "/var has only {} MiB free; images need more than {ROOM} MiB",
+                self.free
+            ));
+        }
+        if self.swap && !peer_swaps {
+            problems.push("swap is on, so the kubelet won't start: run swapoff -a and remove swap from /etc/fstab".to_owned());
+        } else if self.swaps_at_boot && !peer_swaps {
+            problems.push("swap would be on after a reboot, and the kubelet would not start: remove it from /etc/fstab, or run systemctl mask swap.target".to_owned());
+        }
+        problems
+    }
+}
+
+/// Whether the machine gets to the API server, as it will have to.
+pub(crate) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(), String> {
+    let (host, port) =
+        urls::host_and_port(server).ok_or_else(|| format!("'{server}' is not a URL"))?;
+    // A balancer of the node's own, which isn't there yet.
+    if urls::is_local(server) {
+        return Ok(());
+    }
+    let dialled = remote.connect_port(&host, port);
+    match tokio::time::timeout(CONNECT, dialled).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(why)) => Err(format!("it can't reach the API server at {server}: {why}")),
+        Err(_) => Err(format!(
+            "it can't reach the API server at {server}: timed out (check the firewall)"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_that_would_not_work_is_told_before_it_is_touched() {
+        let text = "id ab12\ntime 1000\ndisk /var 1 900000 102400 - -\nsystemd\n";
+        let mut look =
+            NewMachineInspection::read(text, [Timestamp::from_second(1100).expect("a time"); 2]);
+        look.swap = true;
+        assert_eq!((look.skew, look.free), (99, 100));
+        let twin: Node = serde_json::from_value(serde_json::json!({
+            "metadata": { "name": "node4" },
+            "status": { "nodeInfo": {
+                "machineID": "ab12", "architecture": "", "bootID": "", "containerRuntimeVersion": "",
+                "kernelVersion": "", "kubeProxyVersion": "", "kubeletVersion": "", "operatingSystem": "",
+                "osImage": "", "systemUUID": "",
+            } },
+        }))
+        .expect("a node");
+        let told = look.problems("node7", std::slice::from_ref(&twin), false);
+        assert_eq!(told.len(), 4, "{told:?}");
+        assert!(told[0].contains("same machine ID as node4"));
+        assert_eq!(look.problems("node4", &[twin], true).len(), 2);
+    }
+}

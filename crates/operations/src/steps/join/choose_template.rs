@@ -1,0 +1,222 @@
+//! Which healthy node the new ones are made after.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::facts::node;
+use crate::facts::template::compare_nodes::{self, NodeSoftware, TemplateChoice};
+use crate::facts::template::diff;
+use crate::facts::template::node_system::ProgramCheck;
+use crate::facts::template::template_node::TemplateNode;
+use futures::future::join_all;
+use kopsrun_cluster::kube::{Node, is_ready};
+use std::collections::BTreeSet;
+
+pub(super) struct ChosenTemplate {
+    pub(super) template: TemplateNode,
+    pub(super) node: Node,
+    /// The node of the same role that is most like it.
+    pub(super) witness: Option<TemplateNode>,
+    /// How it compares with the others, for the plan.
+    pub(super) notes: Vec<String>,
+}
+
+/// A healthy node of the same kind.
+pub(super) async fn choose_template(
+    site: &ClusterSite,
+    hosts: &[String],
+    (plane, replaced): (bool, Option<&String>),
+    all: &[Node],
+) -> Result<ChosenTemplate, StepFailure> {
+    let planes = groups::planes(site);
+    let inventory = site.inventory.hosts();
+    let known = inventory.iter().map(ToString::to_string);
+    // A first worker is made as the control plane's kubelets are.
+    let (mut alike, others): (Vec<String>, Vec<String>) = known
+        .filter(|host| !hosts.contains(host))
+        .partition(|host| planes.contains(host) == plane);
+    // The one that leaves is the last choice: a later run couldn't read it, and would set the new node up again after another.
+    let groups_of = |host: &str| {
+        BTreeSet::from_iter(
+            site.inventory
+                .groups_of(host)
+                .iter()
+                .map(ToString::to_string),
+        )
+    };
+    // A pool of special nodes usually has a group.
+    let own_groups = groups_of(&hosts[0]);
+    let distance = |host: &str| groups_of(host).symmetric_difference(&own_groups).count();
+    alike.sort_by_cached_key(|host| (Some(host) == replaced, distance(host)));
+    let others = if plane { Vec::new() } else { others };
+    let choose = |read: &[(TemplateNode, Node)]| {
+        let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
+        // They are read kind by kind.
+        let is_plane = |(peer, _): &(TemplateNode, Node)| planes.contains(&peer.remote.name);
+        let alike = read
+            .iter()
+            .take_while(|one| is_plane(one) == is_plane(&read[0]));
+        compare_nodes::choose(&nodes, alike.count())
+    };
+    let architecture = copied_architecture(site, hosts).await?;
+    let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
+    let read_one = async |host: &String, node: &Node| {
+        // Its kubelet may be silent only because it asks the API server that has died.
+        if !(is_ready(node) || plane && node::api::answers(site, host).await) {
+            return Err(StepFailure::new("the node is NotReady"));
+        }
+        let peer = diff::read_host(site, host, node, plane, ProgramCheck::Checksum).await?;
+        match &architecture {
+            Some(wanted) if *wanted != peer.system.architecture => Err(StepFailure::new(format!(
+                "its binaries don't run on {wanted}"
+            ))),
+            _ => Ok((peer, node.clone())),
+        }
+    };
+    for (candidates, is_alike) in [(&alike, true), (&others, false)] {
+        let mut rest = candidates.as_slice();
+        while !rest.is_empty() && read.len() < compare_nodes::READ {
+            // Nodes of the other role can only confirm programs.
+            if !is_alike && choose(&read).is_some_and(|choice| choice.programs.is_empty()) {
+                break;
+            }
+            let count = if is_alike {
+                compare_nodes::READ - read.len()
+            } else {
+                1
+            };
+            let batch;
+            (batch, rest) = rest.split_at(count.min(rest.len()));
+            let batch = Vec::from_iter(
+                batch
+                    .iter()
+                    .filter_map(|host| Some((host, node::find(site, all, host)?))),
+            );
+            let reads = Vec::from_iter(batch.iter().map(|(host, node)| read_one(host, node)));
+            let results = join_all(reads).await;
+            for ((host, _), result) in batch.iter().zip(results) {
+                match result {
+                    Ok(peer) => read.push(peer),
+                    Err(why) => {
+                        closed.push(format!(
+                            "{host}: {}",
+                            why.message.trim_start_matches(&format!("{host}: "))
+                        ));
+                        closed.extend(why.hints);
+                    }
+                }
+            }
+        }
+    }
+    if let Some(choice) = choose(&read) {
+        let notes = describe_comparison(&choice, &read, &planes);
+        let witness = choice
+            .settings
+            .map(|(index, _)| read[index].0.remote.name.clone());
+        let (template, node) = read.swap_remove(choice.index);
+        let witness = read
+            .into_iter()
+            .map(|(peer, _)| peer)
+            .find(|peer| Some(&peer.remote.name) == witness.as_ref());
+        return Ok(ChosenTemplate {
+            template,
+            node,
+            witness,
+            notes,
+        });
+    }
+    let kind = if plane { "control-plane node" } else { "node" };
+    let failure = StepFailure::new(format!(
+        "no healthy {kind} is available as a template for the new node"
+    ));
+    Err(closed.into_iter().fold(failure, StepFailure::hint))
+}
+
+/// Of the new machines that get the programs of a node. Those that can't be entered are refused later.
+async fn copied_architecture(
+    site: &ClusterSite,
+    hosts: &[String],
+) -> Result<Option<String>, StepFailure> {
+    let gets_copies = |host: &&String| {
+        (site.variable)(host, "provisioner").as_deref() != Some("kubespray")
+            && !has_packages(site, host)
+    };
+    let asked = hosts
+        .iter()
+        .filter(gets_copies)
+        .map(|host| async move { site.host(host).await.ok()?.script("uname -m").await.ok() });
+    let mut all: BTreeSet<String> = join_all(asked).await.into_iter().flatten().collect();
+    match all.len() {
+        0 | 1 => Ok(all.pop_first()),
+        _ => Err(
+            StepFailure::new("the new machines have different processor architectures")
+                .hint("add the machines of one architecture at a time"),
+        ),
+    }
+}
+
+pub(super) fn has_packages(site: &ClusterSite, host: &str) -> bool {
+    (site.variable)(host, "kubernetes_packages")
+        .is_some_and(|packages| !matches!(packages.as_str(), "" | "[]"))
+}
+
+/// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
+fn describe_comparison(
+    choice: &TemplateChoice,
+    read: &[(TemplateNode, Node)],
+    planes: &[String],
+) -> Vec<String> {
+    let name_of = |index: usize| &read[index].0.remote.name;
+    let name = name_of(choice.index);
+    let mut notes = Vec::new();
+    if read.len() > 1 && !choice.programs.is_empty() {
+        notes.push(format!(
+            "make sure that nobody has tampered with {name}, because these differ from the other nodes that were compared: {}",
+            choice.programs.join(", ")
+        ));
+    }
+    match &choice.settings {
+        None => notes.push(format!(
+            "{name} is the only node with its role: its settings are copied without a comparison"
+        )),
+        Some((_, paths)) if paths.is_empty() => {}
+        Some((other, paths)) => {
+            // Files of one directory share its name: a directory of certificates would fill the screen.
+            let mut by_directory = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+            for path in paths {
+                let (directory, file) = path.rsplit_once('/').unwrap_or(("", path));
+                by_directory.entry(directory).or_default().push(file);
+            }
+            let listed = by_directory
+                .iter()
+                .map(|(directory, files)| match files.len() {
+                    _ if directory.is_empty() => files.join(", "),
+                    ..=3 => format!("{} in {directory}", files.join(", ")),
+                    count => format!("{count} files in {directory}"),
+                });
+            notes.push(format!(
+                "the settings of {name} differ from those of {}: {}",
+                name_of(*other),
+                listed.collect::<Vec<_>>().join(", ")
+            ));
+        }
+    }
+    for (index, (other, _)) in read.iter().enumerate() {
+        let host = &other.remote.name;
+        if choice
+            .settings
+            .as_ref()
+            .is_some_and(|(witness, _)| *witness != index)
+            && planes.contains(host) == planes.contains(name)
+        {
+            let found = diff::list_differences(other, &read[choice.index].0);
+            notes.extend((!found.is_empty()).then(|| {
+                format!(
+                    "{host} is not copied; it differs from {name} in: {}",
+                    diff::summarize_differences(&found)
+                )
+            }));
+        }
+    }
+    notes
+}

@@ -1,0 +1,97 @@
+//! What is read before machines become nodes. Nothing is changed here.
+
+use super::join_context::NewNode;
+use super::machine_plan::MachinePlan;
+use super::plan::MachineFacts;
+use super::{ReplacedNode, node_names};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::facts::node::kubeconfig;
+use crate::facts::template::template_node::TemplateNode;
+use crate::facts::{api_route, node};
+use crate::steps::inspect_machine::{self, NewMachineInspection};
+use crate::steps::labels_taints::NodeMarks;
+use crate::steps::provisioner::NodeProvisioner;
+use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+
+/// Gives our copy of the template's settings the API server that the new nodes are to ask.
+pub(super) async fn set_endpoint(
+    cx: &RunContext,
+    kube: &KubeClient,
+    (hosts, plane): (&[String], bool),
+    before: Option<&ReplacedNode>,
+    peer: &mut TemplateNode,
+) -> Result<(), StepFailure> {
+    let site = &cx.site;
+    let planes = groups::planes(site);
+    if let Some(before) =
+        before.filter(|old| planes.contains(&old.node) && old.node != peer.remote.name)
+    {
+        let stays = hosts.contains(&before.node);
+        let former = match stays {
+            true => before.former_addresses(cx).await,
+            false => BTreeSet::new(),
+        };
+        let leaving = LeavingPlane {
+            host: &before.node,
+            former: &former,
+        };
+        if let Some(change) = EndpointChange::away_from(site, leaving).await {
+            peer.follow(&change, !stays || !former.is_empty());
+        }
+    }
+    // The kubelet of a control-plane node asks its own API server; a worker asks where the cluster says.
+    if !plane
+        && planes.contains(&peer.remote.name)
+        && let Some(endpoint) = api_route::cluster_endpoint(kube).await?
+        && let Some(own) = kubeconfig::value(&peer.kubeconfig, "server")
+    {
+        peer.kubeconfig = peer.kubeconfig.replace(&own, &endpoint);
+    }
+    Ok(())
+}
+
+pub(super) async fn read_machine(
+    site: &ClusterSite,
+    host: &str,
+    all: &[Node],
+    (peer, provisioner, marks): (&TemplateNode, &NodeProvisioner, &NodeMarks),
+) -> Result<(NewNode, MachineFacts), StepFailure> {
+    let remote = site.host(host).await?;
+    let look = NewMachineInspection::read_from(&remote).await?;
+    let marks = marks.clone().with_inventory(site, host);
+    let new_node = NewNode {
+        host: host.to_owned(),
+        who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
+        remote,
+        id: look.id.clone(),
+        plan: MachinePlan::default(),
+        is_prepared: AtomicBool::default(),
+        // With wrong ones the plan refuses the machine.
+        marks: marks.clone().unwrap_or_default(),
+    };
+    let no_api = match kubeconfig::value(&peer.kubeconfig, "server") {
+        Some(server) => inspect_machine::can_reach_api(&new_node.remote, &server)
+            .await
+            .err(),
+        None => None,
+    };
+    let wrong_hostname = match provisioner {
+        NodeProvisioner::Binaries => node_names::check_hostname(&new_node, peer).await.err(),
+        _ => None,
+    };
+    let node = node::find(site, all, host);
+    let facts = MachineFacts {
+        name: new_node.who.name.clone(),
+        is_of_another_cluster: look.is_of_another(&peer.kubeconfig),
+        name_is_in_use: node.is_some_and(|node| !is_on(node, &look.id) && is_ready(node)),
+        look,
+        no_api,
+        wrong_setting: marks.err().or(wrong_hostname),
+    };
+    Ok((new_node, facts))
+}

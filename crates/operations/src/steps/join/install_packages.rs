@@ -1,0 +1,26 @@
+//! Empty machines get the packages that the cluster was created with. Copied binaries alone could never be upgraded.
+
+use super::choose_template::has_packages;
+use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::spec::ClusterSpec;
+use crate::steps::create;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+
+/// `version`: of the template node, whose binaries then match the packages.
+pub(super) async fn plan_part(
+    cx: &RunContext,
+    hosts: &[String],
+    version: &str,
+) -> Result<PlanPart, StepFailure> {
+    let mut hosts = hosts.to_vec();
+    hosts.retain(|host| {
+        let provisioner = (cx.site.variable)(host, "provisioner");
+        provisioner.is_none_or(|name| name == "kubeadm") && !has_packages(&cx.site, host)
+    });
+    if hosts.is_empty() {
+        return Ok(PlanPart::default());
+    }
+    let version = EtcdVersion::parse(version)
+        .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
+    create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version).await
+}

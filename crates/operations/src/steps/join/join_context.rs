@@ -1,0 +1,184 @@
+//! What is done to a machine until it is a node that takes pods.
+
+use super::machine_plan::MachinePlan;
+use crate::engine::groups;
+use crate::engine::intents;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::node;
+use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
+use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
+use crate::facts::template::template_node::TemplateNode;
+use crate::facts::urls::{is_local, url_host};
+use crate::steps::labels_taints::NodeMarks;
+use crate::steps::maintenance_cordon;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::tools::bundle::supply::BundleSupply;
+use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{KubeClient, Node, PORT, is_on, is_ready};
+use serde_json::Value as Json;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+pub(super) const STEP_FILE: &str = "add-node.yml";
+pub(super) const PAUSE: Duration = Duration::from_millis(300);
+pub(super) const SOCKET: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
+
+/// A machine on its way to be a node.
+pub(super) struct NewNode {
+    pub(super) host: String,
+    /// Name and address in Kubernetes.
+    pub(super) who: NodeNames,
+    pub(super) remote: RemoteHost,
+    /// `/etc/machine-id`
+    pub(super) id: String,
+    pub(super) marks: NodeMarks,
+    pub(super) plan: MachinePlan,
+    /// This run has proven it.
+    pub(super) is_prepared: AtomicBool,
+}
+
+pub(super) struct JoinContext {
+    pub(super) cx: RunContext,
+    pub(super) kube: KubeClient,
+    pub(super) peer: TemplateNode,
+    /// The node that is most like the template.
+    pub(super) witness: Option<TemplateNode>,
+    /// The version of the peer's kubelet, and the socket of its container runtime as kubeadm noted it.
+    pub(super) version: String,
+    pub(super) socket: Option<String>,
+    pub(super) provisioner: NodeProvisioner,
+    /// They are of the control plane.
+    pub(super) plane: bool,
+    pub(super) new_nodes: Vec<NewNode>,
+    pub(super) bundles: BundleSupply,
+    /// Images are brought here once, whoever needs them.
+    pub(super) bringing: tokio::sync::Mutex<()>,
+    /// How long a node may take until it is fit for work.
+    pub(super) patience: Duration,
+}
+
+impl JoinContext {
+    fn parts(&self) -> StepFileRun<'_> {
+        self.cx.step_file(match &self.provisioner {
+            NodeProvisioner::Own(path) => path,
+            _ => STEP_FILE,
+        })
+    }
+
+    /// Not so for the first worker, whose template is a control-plane node.
+    pub(super) fn has_same_role(&self) -> bool {
+        groups::planes(&self.cx.site).contains(&self.peer.remote.name) == self.plane
+    }
+
+    pub(super) fn is_kubesprays(&self) -> bool {
+        matches!(self.provisioner, NodeProvisioner::Kubespray(_))
+    }
+
+    /// Find what is wrong with the step file while nothing has been changed yet.
+    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
+        if self.is_kubesprays() {
+            return Ok(());
+        }
+        let last = match self.provisioner {
+            NodeProvisioner::Kubeadm => "join",
+            _ => "start",
+        };
+        for new_node in &self.new_nodes {
+            for part in ["prepare", last] {
+                self.parts().check(&new_node.host, part, IndexMap::new())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn adoption(&self, new_node: &NewNode) -> HostSubstitution {
+        HostSubstitution {
+            from: self.peer.who.clone(),
+            to: new_node.who.clone(),
+        }
+    }
+
+    pub(super) async fn run_part<const N: usize>(
+        &self,
+        new_node: &NewNode,
+        part: &str,
+        told: [(&str, Json); N],
+    ) -> Result<(), StepFailure> {
+        self.parts().run(&new_node.host, part, vars(told)).await
+    }
+
+    /// The node of its name, if that is on this very machine.
+    pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
+        let node = self.kube.node(&new_node.who.name).await?;
+        Ok(node.filter(|node| is_on(node, &new_node.id)))
+    }
+
+    /// This very machine is a node that is ready.
+    pub(super) async fn is_node(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
+        Ok(self.node_of(new_node).await?.as_ref().is_some_and(is_ready))
+    }
+
+    pub(super) async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
+        let mark = maintenance_cordon::mark(&self.cx.run);
+        maintenance_cordon::cordon_for_run(&self.kube, name, &mark).await
+    }
+
+    /// A run that makes nodes keeps pods off it, since it appeared: it has never been in service.
+    pub(super) fn is_being_made(&self, node: &Node) -> bool {
+        let run = maintenance_cordon::holder(node)
+            .and_then(|run| kopsrun_journal::summary(&self.cx.site.runs, &run));
+        run.is_some_and(|run| intents::NODE_JOINS.contains(&run.meta.command.as_str()))
+    }
+
+    /// The way into the cluster that the peer's kubelet has.
+    pub(super) fn cluster(&self, new_node: &NewNode) -> Result<KubeconfigCluster, StepFailure> {
+        let text = self.adoption(new_node).settings(&self.peer.kubeconfig);
+        // An API server whose etcd this kubelet will run isn't there yet.
+        let has_own = self.plane && !self.peer.etcd_pod;
+        let text = match has_own {
+            true => text.as_str(),
+            false => kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.who.address),
+        };
+        let read = |path: &str| {
+            let file = self.peer.files.get(path)?;
+            Some(file.bytes.expose().clone())
+        };
+        let mut cluster = KubeconfigCluster::read(text, read).ok_or_else(|| {
+            StepFailure::new(format!(
+                "{}: {} has no server or no CA certificate",
+                self.peer.remote.name, self.peer.kubeconfig_path
+            ))
+        })?;
+        // On a worker that is its balancer, on a control plane its own API server.
+        let of_plane = groups::planes(&self.cx.site).contains(&self.peer.remote.name);
+        if of_plane && !has_own && is_local(&cluster.server) {
+            cluster.server = self.any_server()?;
+        }
+        Ok(cluster)
+    }
+
+    /// The address of a control plane.
+    pub(super) fn any_server(&self) -> Result<String, StepFailure> {
+        let planes = groups::planes(&self.cx.site);
+        let live = self.kube.host();
+        let plane = live.as_ref().or(planes.first());
+        let address = plane.and_then(|host| node::address(&self.cx.site, host));
+        let address = address.ok_or_else(|| {
+            StepFailure::new("the IP address of the control-plane node is unknown")
+                .hint("set `ip` for the control-plane hosts in the inventory")
+        })?;
+        Ok(format!("https://{}:{PORT}", url_host(&address)))
+    }
+}
+
+/// The socket of the container runtime, as kubeadm noted it on a node.
+pub(super) fn socket(node: &Node) -> Option<String> {
+    node.metadata
+        .annotations
+        .as_ref()?
+        .get(SOCKET)
+        .filter(|socket| kubeconfig::is_plain(socket))
+        .cloned()
+}

@@ -1,0 +1,367 @@
+//! What one new machine gets. What it can't get is refused here, before the first change.
+
+use super::ReplacedNode;
+use super::choose_template::has_packages;
+use super::join_context::{JoinContext, NewNode};
+use super::node_packages::PackagePlan;
+use super::saved_settings::{KEEP, SavedSettings};
+use crate::engine::StepFailure;
+use crate::facts::node::kubeconfig;
+use crate::facts::node::rewrite_settings::HostSubstitution;
+use crate::facts::template::container_runtime::list_paths;
+use crate::facts::template::machine_identity::{WitnessFile, rewrite_file};
+use crate::facts::template::node_files::{NodeFile, files_to_copy, is_verbatim};
+use crate::facts::template::node_system::{
+    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SystemQuery, USUAL_SYSCTLS,
+};
+use crate::steps::provisioner::NodeProvisioner;
+use futures::future::try_join_all;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS};
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Written by the role `kubernetes_node`.
+const SYSCTL_FILE: &str = "/etc/sysctl.d/99-kubernetes.conf";
+/// How the names of the modules begin that Kubernetes needs. Others may be for the template's hardware.
+const NEEDED_MODULES: [&str; 5] = ["overlay", "br_netfilter", "ip_vs", "nf_conntrack", "vxlan"];
+
+#[derive(Debug, Default)]
+pub(super) struct MachinePlan {
+    pub(super) files: Vec<NodeFile>,
+    pub(super) programs: Vec<NodeProgram>,
+    pub(super) packages: PackagePlan,
+    /// The packages of the commands that it lacks.
+    pub(super) tools: BTreeSet<String>,
+    pub(super) notes: Vec<String>,
+}
+
+impl JoinContext {
+    /// Gives each new node its plan. Returns the notes for the operator.
+    pub(super) async fn plan_machines(
+        &mut self,
+        replaced: Option<&ReplacedNode>,
+        all: &[Node],
+    ) -> Result<Vec<String>, StepFailure> {
+        let saved = match replaced {
+            Some(old) if !self.is_kubesprays() => {
+                SavedSettings::read(&self.cx.site, old, &self.peer).await?
+            }
+            _ => SavedSettings::default(),
+        };
+        if self.peer.units.is_empty() && !self.is_kubesprays() {
+            return Err(StepFailure::new(format!("no systemd unit on {} starts containerd, CRI-O or Docker, so its runtime can't be copied", self.peer.remote.name))
+                .hint("add the node with the installer of the cluster"));
+        }
+        let plans = Vec::from_iter(
+            self.new_nodes
+                .iter()
+                .map(|new_node| self.plan_machine(new_node, &saved, all)),
+        );
+        let plans = try_join_all(plans).await?;
+        let mut notes = saved.notes;
+        for (new_node, mut plan) in self.new_nodes.iter_mut().zip(plans) {
+            notes.append(&mut plan.notes);
+            new_node.plan = plan;
+        }
+        Ok(notes)
+    }
+
+    async fn plan_machine(
+        &self,
+        new_node: &NewNode,
+        saved: &SavedSettings,
+        all: &[Node],
+    ) -> Result<MachinePlan, StepFailure> {
+        self.check_ports(new_node, all).await?;
+        if self.is_kubesprays() {
+            return Ok(MachinePlan::default());
+        }
+        let (host, template) = (&new_node.host, &self.peer.system);
+        let own = NodeSystem::read(&new_node.remote, &SystemQuery::default()).await?;
+        let mut plan = MachinePlan {
+            packages: self.plan_packages(new_node, &own.manager).await?,
+            programs: template.programs.iter().cloned().collect(),
+            ..MachinePlan::default()
+        };
+        plan.files = self.plan_files(new_node, saved, &mut plan.notes).await?;
+        if has_packages(&self.cx.site, host) && self.bundles.for_host(host).is_none() {
+            plan.programs.retain(|one| {
+                template.owner(&one.path).is_none()
+                    && !KUBERNETES_PACKAGES
+                        .iter()
+                        .any(|name| one.path.ends_with(name))
+                    && !one.path.starts_with("/opt/cni/")
+            });
+        }
+        if let Some(program) = plan
+            .programs
+            .first()
+            .filter(|_| own.architecture != template.architecture)
+        {
+            return Err(StepFailure::new(format!(
+                "{host} is {}, so it can't run {} of {}",
+                own.architecture, program.path, self.peer.remote.name
+            ))
+            .hint("add the first node of this architecture with the installer of the cluster"));
+        }
+        let lacking = template
+            .tools
+            .iter()
+            .filter(|(name, _)| !own.tools.contains_key(*name));
+        plan.tools = lacking.map(|(_, package)| package.clone()).collect();
+        // The operator's playbook may install what is missing.
+        if !matches!(self.provisioner, NodeProvisioner::Own(_)) {
+            self.check_sysctls(host, &own)?;
+            self.check_requirements(new_node, &plan.files, saved)
+                .await?;
+        }
+        let packages = plan.packages.missing.iter().map(|(name, one)| {
+            if one.is_of_distribution && own.release != template.release {
+                format!("{name} of {}", own.release)
+            } else {
+                format!("{name} {}", one.version)
+            }
+        });
+        let packages = Vec::from_iter(packages.chain(plan.tools.iter().cloned()));
+        plan.notes.extend(
+            (!packages.is_empty())
+                .then(|| format!("{host} gets the packages {}", packages.join(", "))),
+        );
+        Ok(plan)
+    }
+
+    async fn plan_files(
+        &self,
+        new_node: &NewNode,
+        saved: &SavedSettings,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<NodeFile>, StepFailure> {
+        let (host, names) = (&new_node.host, self.adoption(new_node));
+        let mut others = Vec::from_iter(
+            self.cx
+                .site
+                .inventory
+                .hosts()
+                .iter()
+                .map(ToString::to_string),
+        );
+        others.retain(|other| other != host && *other != self.peer.remote.name);
+        let mut sources = self.peer.files.clone();
+        sources.extend(saved.files.clone());
+        let files = files_to_copy(&sources, &names, &others, &BTreeMap::new());
+        let mut files =
+            files.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
+        let from_old = HostSubstitution {
+            from: saved.names.clone(),
+            to: new_node.who.clone(),
+        };
+        let to_witness = self.witness.as_ref().map(|one| {
+            (
+                one,
+                HostSubstitution {
+                    from: self.peer.who.clone(),
+                    to: one.who.clone(),
+                },
+            )
+        });
+        for file in &mut files {
+            let NodeFile::File { path, content, .. } = file else {
+                continue;
+            };
+            let Some(text) = sources
+                .get(path)
+                .filter(|_| !is_verbatim(path))
+                .and_then(|source| str::from_utf8(source.bytes.expose()).ok())
+            else {
+                continue;
+            };
+            let witness = to_witness.as_ref().and_then(|(node, names)| {
+                Some(WitnessFile {
+                    names,
+                    text: str::from_utf8(node.files.get(path)?.bytes.expose()).ok()?,
+                })
+            });
+            let (names, witness) = if saved.files.contains_key(path) {
+                (&from_old, None)
+            } else {
+                (&names, witness)
+            };
+            let mut made = rewrite_file(text, names, witness);
+            if let Some((line, what)) = made.leftovers.first() {
+                let own = new_node
+                    .remote
+                    .read(path)
+                    .await
+                    .map_err(|error| StepFailure::from_host_io(host, error))?;
+                let own = own.map(|own| String::from_utf8_lossy(own.expose()).into_owned());
+                let source = &names.from.name;
+                made.text = own.filter(|own| made.is_corrected_by(own, text)).map(|own| rewrite_file(&own, names, witness).text).ok_or_else(|| {
+                    StepFailure::new(format!("{path}, line {line}, has the {what} of {source}, and kopsrun doesn't know the value for the new machine"))
+                        .hint(format!("copy the file to {host} yourself, correct that line there, then run this command again"))
+                })?;
+                notes.push(format!("{host} keeps its own {path}"));
+            }
+            *content = Secret::new(self.adapt_text(new_node, path, made.text)?.into_bytes());
+        }
+        add_shared_certificates(&mut files, sources);
+        Ok(files)
+    }
+
+    fn adapt_text(
+        &self,
+        new_node: &NewNode,
+        path: &str,
+        mut text: String,
+    ) -> Result<String, StepFailure> {
+        // A first worker: kube-proxy of a control-plane node asks the API server beside it, and a worker has none.
+        if !self.has_same_role()
+            && path.starts_with(KUBE_DIR)
+            && let Some(own) = kubeconfig::value(&text, "server")
+        {
+            text = text.replace(&own, &self.cluster(new_node)?.server);
+        }
+        // kubeadm joins it under this name and address, whatever the template has.
+        if self.provisioner == NodeProvisioner::Kubeadm && path == KUBEADM_FLAGS {
+            for (flag, value) in [
+                ("--node-ip", &new_node.who.address),
+                ("--hostname-override", &new_node.who.name),
+            ] {
+                if !text.contains(flag) {
+                    text = text.replacen("=\"", &format!("=\"{flag}={value} "), 1);
+                }
+            }
+        }
+        Ok(text)
+    }
+
+    /// The node would work until its first reboot.
+    fn check_sysctls(&self, host: &str, own: &NodeSystem) -> Result<(), StepFailure> {
+        let wanted = self.peer.system.wanted_sysctls();
+        for (key, _) in USUAL_SYSCTLS {
+            // A kubelet sets the others itself, unless it is told not to.
+            let is_needed = key.starts_with("net.") || self.peer.system.sysctls.contains_key(key);
+            if let Some((value, file)) = own.sysctls.get(key)
+                && is_needed
+                && value != wanted[key]
+                && file.as_str() > SYSCTL_FILE
+            {
+                return Err(StepFailure::new(format!(
+                    "{host}: {file} sets {key} to {value} at each boot, but a node needs {}",
+                    wanted[key]
+                ))
+                .hint("remove that line, then run this command again"));
+            }
+        }
+        Ok(())
+    }
+
+    /// What its settings need, and no other node can give.
+    async fn check_requirements(
+        &self,
+        new_node: &NewNode,
+        files: &[NodeFile],
+        saved: &SavedSettings,
+    ) -> Result<(), StepFailure> {
+        let (host, template) = (&new_node.host, &self.peer.system);
+        let mut tests = Vec::new();
+        let mut require = |test: String, what: String, hint: String| {
+            tests.push((
+                test,
+                StepFailure::new(format!("{host} lacks {what}")).hint(hint),
+            ));
+        };
+        for (name, _) in template.modules.iter().filter(|(name, is_loaded)| {
+            **is_loaded && NEEDED_MODULES.iter().any(|start| name.starts_with(start))
+        }) {
+            require(
+                format!("[ -d /sys/module/{name} ] || modprobe -n {name}"),
+                format!("the kernel module {name}, which {} uses", self.peer.remote.name),
+                "install the modules of the running kernel (kernel-modules-extra or linux-modules-extra)".to_owned(),
+            );
+        }
+        for file in files {
+            let NodeFile::File { path, content, .. } = file else {
+                continue;
+            };
+            let text = String::from_utf8_lossy(content.expose());
+            if let Some(resolver) = kubeconfig::value(&text, "resolvConf")
+                .filter(|one| one.starts_with("/run/") && path != KUBEADM_CONFIG)
+            {
+                require(
+                    format!("[ -e {} ]", quote(&resolver)),
+                    format!("{resolver}, which {path} names"),
+                    "install and start systemd-resolved there, as on the other nodes".to_owned(),
+                );
+            }
+            if saved.files.contains_key(path) && !path.contains("/manifests/") {
+                let is_supplied = |named: &&str| {
+                    template.owner(named).is_some()
+                        || template.programs.iter().any(|one| *one.path == **named)
+                        || files.iter().any(|one| one.path() == *named)
+                };
+                let lines = text.lines().filter(|line| {
+                    [
+                        "BinaryName",
+                        "runtime_path",
+                        "\"path\"",
+                        "base_runtime_spec",
+                        "=/",
+                    ]
+                    .iter()
+                    .any(|key| line.contains(key) && (*key != "=/" || line.starts_with("Exec")))
+                });
+                for named in lines
+                    .filter_map(|line| list_paths(line).next())
+                    .filter(|named| !is_supplied(named))
+                {
+                    require(
+                        format!("[ -e {} ]", quote(named)),
+                        format!("{named}, which the old machine's {path} names"),
+                        format!(
+                            "install it there; or, for a node like the others, set `{KEEP}: false` in the inventory"
+                        ),
+                    );
+                }
+            }
+        }
+        if tests.is_empty() {
+            return Ok(());
+        }
+        let script = Vec::from_iter(
+            tests
+                .iter()
+                .enumerate()
+                .map(|(index, (test, _))| format!("{test} || {{ echo {index}; exit; }}")),
+        );
+        let failed = new_node.remote.script(&script.join("\n")).await?;
+        failed
+            .parse()
+            .ok()
+            .and_then(|index: usize| tests.get(index))
+            .map_or(Ok(()), |(_, why)| Err(why.clone()))
+    }
+}
+
+/// A certificate may be called after one host and serve all: kubespray's API servers all reach etcd with that of the first node.
+fn add_shared_certificates(files: &mut Vec<NodeFile>, mut sources: BTreeMap<String, HostFile>) {
+    let texts = files.iter().filter_map(|file| match file {
+        NodeFile::File { content, .. } => str::from_utf8(content.expose()).ok(),
+        NodeFile::Sibling(_) => None,
+    });
+    let named = BTreeSet::from_iter(texts.flat_map(list_paths));
+    let is_planned = |path: &str| {
+        files.iter().any(|file| {
+            file.path() == path || matches!(file, NodeFile::Sibling(one) if one.key == path)
+        })
+    };
+    sources.retain(|path, _| named.contains(path.as_str()) && !is_planned(path));
+    files.extend(sources.into_iter().map(|(path, file)| NodeFile::File {
+        path,
+        rights: file.rights(),
+        content: file.bytes,
+    }));
+}

@@ -1,0 +1,168 @@
+//! Machines become nodes. A new node is made as its healthy peers are: the same programs, services and settings with its own names,
+//! or the plan says why not.
+
+mod check_ports;
+mod choose_template;
+mod collect_facts;
+mod install_packages;
+mod join_context;
+mod machine_plan;
+mod node_names;
+mod node_packages;
+mod offline_supply;
+mod plan;
+mod replaced_node;
+mod saved_settings;
+mod serving_certificate;
+mod steps;
+mod undo;
+mod with_kubespray;
+
+pub(crate) use replaced_node::{ReplacedNode, state_before_replacement};
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::intents;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::node;
+use crate::facts::node::kubeconfig;
+use crate::steps::create::prepare::has_own_packages;
+use crate::steps::labels_taints::NodeMarks;
+use crate::steps::order::NodeParts;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::readiness;
+use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
+use futures::future::join_all;
+use join_context::JoinContext;
+use kopsrun_cluster::kube::{KubeClient, Node, kubelet_version};
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = intents::ADD_NODE;
+const CHOICES: &str = "use kubeadm, binaries, kubespray, or the absolute path of your own playbook";
+
+/// Whether the host of an etcd member runs a kubelet too. etcd may have hosts of its own, and a control plane may do without kubelets.
+pub(crate) fn is_meant_as_node(site: &ClusterSite, all: &[Node], host: &str) -> bool {
+    let planes = groups::planes(site);
+    let is_node = |other: &String| other != host && node::find(site, all, other).is_some();
+    !all.is_empty() && groups::workers(site).iter().any(|worker| worker == host)
+        || planes.iter().any(|plane| plane == host) && planes.iter().any(is_node)
+}
+
+/// The hosts that become nodes.
+#[derive(Clone, Copy)]
+pub(crate) struct JoinRequest<'a> {
+    pub(crate) hosts: &'a [String],
+    /// What the node was like that the only one of them replaces.
+    pub(crate) replaces: Option<&'a ReplacedNode>,
+    pub(crate) patience: readiness::ReadyTimeout,
+    /// The host key is not confirmed: the machine isn't inspected, and the steps are only good for a plan.
+    pub(crate) is_unconfirmed: bool,
+}
+
+/// The steps by which hosts become nodes. The cluster notices nothing of the first ones.
+pub(crate) async fn build_steps(
+    cx: &RunContext,
+    request: JoinRequest<'_>,
+    all: &[Node],
+    kube: &KubeClient,
+) -> Result<NodeParts, StepFailure> {
+    let (hosts, before) = (request.hosts, request.replaces);
+    if let Some(unknown) = hosts.iter().find(|host| !cx.site.inventory.has_host(host)) {
+        return Err(
+            StepFailure::new(format!("{unknown} is not in the inventory"))
+                .suggest(unknown, &cx.site.inventory.hosts())
+                .hint("add it to the inventory first, with its address and in the group kube_node"),
+        );
+    }
+    let replaced = before.map(|before| &before.node);
+    let plane = plan::joins_control_plane(hosts, replaced, &groups::planes(&cx.site))?;
+    let choose_template::ChosenTemplate {
+        template: mut peer,
+        node: peer_node,
+        witness,
+        notes: compared,
+    } = choose_template::choose_template(&cx.site, hosts, (plane, replaced), all).await?;
+    collect_facts::set_endpoint(cx, kube, (hosts, plane), before, &mut peer).await?;
+    let provisioner = NodeProvisioner::for_host(&cx.site, &hosts[0], CHOICES)?;
+    // Before 1.27, kubeadm turns to the API server that `cluster-info` names, which may be the one that is being replaced.
+    let is_recent = kubeconfig::minor_version(&peer.version) >= 27;
+    let provisioner = match provisioner {
+        Some(NodeProvisioner::Kubeadm) if plane && !(peer.kubeadm && is_recent) => {
+            NodeProvisioner::Binaries
+        }
+        Some(configured) => configured,
+        None if peer.kubeadm && is_recent => NodeProvisioner::Kubeadm,
+        None => NodeProvisioner::Binaries,
+    };
+    let marks = match before {
+        Some(before) if !before.uid.is_empty() => before.marks.clone(),
+        _ => {
+            let workers = groups::workers(&cx.site);
+            let works = |host: &String| workers.contains(host);
+            NodeMarks::role_of(&peer_node).for_role(
+                plane,
+                hosts.iter().any(works),
+                works(&peer.remote.name),
+            )
+        }
+    };
+    let like = (&peer, &provisioner, &marks);
+    let read = hosts
+        .iter()
+        .filter(|_| !request.is_unconfirmed)
+        .map(|host| collect_facts::read_machine(&cx.site, host, all, like));
+    let (mut new_nodes, mut machines) = (Vec::new(), Vec::new());
+    for (host, read) in hosts.iter().zip(join_all(read).await) {
+        let facts = read.map(|(new_node, facts)| {
+            new_nodes.push(new_node);
+            facts
+        });
+        machines.push((host.as_str(), facts));
+    }
+    let how = plan::plan(&plan::AddFacts {
+        nodes: all,
+        template: &peer.remote.name,
+        template_swaps: peer.swaps,
+        provisioner: &provisioner,
+        machines,
+    })?;
+    let version = kubelet_version(&peer_node).to_owned();
+    let inspected: Vec<String> = new_nodes.iter().map(|new| new.host.clone()).collect();
+    let wanted = BundleVersion::Preferred(&version);
+    let bundles = BundleSupply::find(cx, &inspected, wanted).await?;
+    let mut notes = [vec![how], compared, bundles.notes()].concat();
+    let mut work = JoinContext {
+        witness,
+        cx: cx.clone(),
+        kube: kube.clone(),
+        version,
+        bundles,
+        socket: join_context::socket(&peer_node),
+        peer,
+        provisioner,
+        plane,
+        new_nodes,
+        bringing: tokio::sync::Mutex::default(),
+        patience: request.patience.0,
+    };
+    work.check_step_file()?;
+    notes.extend(Box::pin(work.plan_machines(before, all)).await?);
+    let work = Arc::new(work);
+    let mut parts = steps::parts(&work, hosts, notes);
+    if work.is_kubesprays() {
+        // With a new address, it is a new host to kubespray.
+        let replaced = match before {
+            Some(old) if old.former_addresses(cx).await.is_empty() => replaced,
+            _ => None,
+        };
+        parts.prepare = parts
+            .prepare
+            .ends_with(work.plan_for_kubespray(hosts, replaced, all).await?);
+    }
+    if has_own_packages(&cx.site) && !request.is_unconfirmed {
+        let packages = install_packages::plan_part(cx, hosts, &work.version).await?;
+        parts.prepare = packages.followed_by(parts.prepare);
+    }
+    Ok(parts)
+}

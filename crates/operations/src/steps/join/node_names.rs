@@ -1,0 +1,165 @@
+//! What Kubernetes calls a machine, which needn't be what the inventory does.
+
+use super::join_context::NewNode;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::node;
+use crate::facts::node::rewrite_settings::NodeNames;
+use crate::facts::node::rewrite_settings::is_of_other_family;
+use crate::facts::template::template_node::TemplateNode;
+use crate::steps::provisioner::NodeProvisioner;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::Node;
+use std::net::IpAddr;
+
+const HOSTNAME: &str = "uname -n | tr A-Z a-z";
+
+/// By the rule that holds for `peer`.
+pub(super) async fn of_new_machine(
+    site: &ClusterSite,
+    machine: &RemoteHost,
+    all: &[Node],
+    (peer, provisioner): (&TemplateNode, &NodeProvisioner),
+) -> Result<NodeNames, StepFailure> {
+    let host = &machine.name;
+    let address = node::address(site, host).ok_or_else(|| {
+        StepFailure::new("its IP address is unknown")
+            .hint("set `ip` or `ansible_host` in the inventory")
+    })?;
+    // kubespray chooses the address itself.
+    if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+        check_network(&peer.who, address_by_same_rule(site, host, &address, peer))?;
+    }
+    let of_peer = &peer.who.second_address;
+    let mut second_address = String::new();
+    if !of_peer.is_empty()
+        && peer
+            .files
+            .values()
+            .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(of_peer))
+    {
+        let mut known = ["ip6", "access_ip", "ansible_host"]
+            .iter()
+            .filter_map(|name| (site.variable)(host, name));
+        second_address = known
+            .find(|other| is_of_other_family(other, &address))
+            .ok_or_else(|| {
+                StepFailure::new(format!(
+                    "the cluster is dual-stack ({} also has {of_peer}), but this host's second address is unknown",
+                    peer.who.name
+                ))
+                .hint("set `ip6` in the inventory")
+            })?;
+    }
+    let name = match node::find(site, all, host) {
+        Some(node) => node::name(node).to_owned(),
+        None if peer.who.name != peer.remote.name
+            && peer.remote.script(HOSTNAME).await? == peer.who.name =>
+        {
+            hostname(site, machine, all).await?
+        }
+        // A kubelet registers in small letters, whatever it is told.
+        None => host.to_lowercase(),
+    };
+    Ok(NodeNames {
+        name,
+        address,
+        second_address,
+    })
+}
+
+/// What the variable that gave `host` its address gives the peer. None: the operator has named the address for the cluster.
+fn address_by_same_rule(
+    site: &ClusterSite,
+    host: &str,
+    address: &str,
+    peer: &TemplateNode,
+) -> Option<String> {
+    let gave_it = |name: &&str| (site.variable)(host, name).as_deref() == Some(address);
+    let name = ["ip", "ip6", "access_ip", "ansible_host"]
+        .into_iter()
+        .find(gave_it);
+    if matches!(name, Some("ip" | "ip6")) {
+        return None;
+    }
+    name.and_then(|name| (site.variable)(&peer.remote.name, name))
+        .filter(|text| text.parse::<IpAddr>().is_ok())
+        .or_else(|| node::address(site, &peer.remote.name))
+}
+
+/// A rule that gives the peer a wrong address, `listed`, is wrong for the new machine too.
+fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), StepFailure> {
+    match listed.filter(|listed| *listed != peer.address && *listed != peer.second_address) {
+        Some(listed) => Err(StepFailure::new(format!(
+            "its address in the cluster is unknown: {} has {} there, but {listed} in the inventory",
+            peer.name, peer.address
+        ))
+        .hint("set `ip` in the inventory")),
+        None => Ok(()),
+    }
+}
+
+/// Where kubelets take the name of their node from the hostname, the settings that are copied can't give another.
+pub(super) async fn check_hostname(
+    new_node: &NewNode,
+    peer: &TemplateNode,
+) -> Result<(), StepFailure> {
+    let overrides =
+        |text: &str| text.contains("hostname-override") || text.contains("hostnameOverride");
+    let mut files = peer.files.values();
+    if files.any(|file| overrides(&String::from_utf8_lossy(file.bytes.expose()))) {
+        return Ok(());
+    }
+    let (own, of_peer) = tokio::try_join!(
+        new_node.remote.script(HOSTNAME),
+        peer.remote.script(HOSTNAME)
+    )?;
+    let name = &new_node.who.name;
+    match of_peer == peer.who.name && own != *name {
+        true => Err(StepFailure::new(format!(
+            "its kubelet would register under the hostname {own:?} instead of {name}"
+        ))
+        .hint(format!("on the machine: hostnamectl set-hostname {name}"))),
+        false => Ok(()),
+    }
+}
+
+/// The machine gets a certificate for it, so it mustn't be another's.
+async fn hostname(
+    site: &ClusterSite,
+    machine: &RemoteHost,
+    all: &[Node],
+) -> Result<String, StepFailure> {
+    let name = machine.script(HOSTNAME).await?;
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
+    let is_taken = all.iter().any(|node| node::name(node) == name)
+        || name != machine.name && site.inventory.has_host(&name);
+    match is_plain && !is_taken {
+        true => Ok(name),
+        false => Err(StepFailure::new(format!(
+            "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
+        ))
+        .hint("on the machine: hostnamectl set-hostname NAME")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_public_address_is_not_taken_for_that_in_the_cluster() {
+        let node: Node = serde_json::from_value(serde_json::json!({ "status": { "addresses": [
+            { "type": "ExternalIP", "address": "1.1.1.4" },
+            { "type": "InternalIP", "address": "10.0.0.4" },
+        ] } }))
+        .expect("a node");
+        let peer = read_node_names(&node);
+        assert_eq!(peer.address, "10.0.0.4");
+        assert!(check_network(&peer, Some("10.0.0.4".to_owned())).is_ok());
+        assert!(check_network(&peer, Some("1.1.1.4".to_owned())).is_err());
+    }
+}

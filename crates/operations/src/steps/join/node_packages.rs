@@ -1,0 +1,184 @@
+//! A packaged program comes from the same source at the same version, and is held if it was held.
+
+use super::choose_template::has_packages;
+use super::join_context::{JoinContext, NewNode};
+use crate::engine::StepFailure;
+use crate::engine::host_files;
+use crate::facts::template::node_files::NodeFile;
+use crate::facts::template::node_system::{KUBERNETES_PACKAGES, NodePackage};
+use crate::steps::create::prepare::has_own_packages;
+use crate::steps::provisioner::NodeProvisioner;
+use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where package sources and their keys may be.
+const SOURCE_DIRECTORIES: [&str; 6] = [
+    "/etc/apt/sources.list.d/",
+    "/etc/apt/keyrings/",
+    "/etc/apt/trusted.gpg",
+    "/usr/share/keyrings/",
+    "/etc/yum.repos.d/",
+    "/etc/pki/rpm-gpg/",
+];
+
+/// What a new machine lacks.
+#[derive(Debug, Default)]
+pub(super) struct PackagePlan {
+    pub(super) missing: BTreeMap<String, NodePackage>,
+    /// Their sources and keys.
+    pub(super) sources: Vec<NodeFile>,
+    pub(super) held: Vec<String>,
+}
+
+impl JoinContext {
+    /// Not one that a bundle or the inventory gives it, or whose files it gets as copies.
+    fn follows_template(&self, host: &str, package: &str) -> bool {
+        let variable = |name| (self.cx.site.variable)(host, name);
+        let is_chosen = if KUBERNETES_PACKAGES.contains(&package) {
+            has_packages(&self.cx.site, host)
+                || variable("provisioner").as_deref() == Some("binaries")
+        } else {
+            variable("container_runtime_packages").is_some()
+        };
+        !is_chosen && !has_own_packages(&self.cx.site) && self.bundles.for_host(host).is_none()
+    }
+
+    /// # Errors
+    /// A package can't be had for this machine.
+    pub(super) async fn plan_packages(
+        &self,
+        new_node: &NewNode,
+        manager: &str,
+    ) -> Result<PackagePlan, StepFailure> {
+        let (host, template) = (&new_node.host, &self.peer.remote.name);
+        let mut missing = self.peer.system.packages.clone();
+        missing.retain(|name, _| self.follows_template(host, name));
+        if missing.is_empty() {
+            return Ok(PackagePlan::default());
+        }
+        let held = Vec::from_iter(
+            missing
+                .iter()
+                .filter(|(_, one)| one.is_held)
+                .map(|(name, _)| name.clone()),
+        );
+        let names = Vec::from_iter(missing.keys().map(|name| quote(name))).join(" ");
+        let query = format!(
+            r"dpkg-query -W -f '${{db:Status-Status}} ${{Package}} ${{Version}}\n' {names}; rpm -q --qf 'installed %{{NAME}} %{{VERSION}}-%{{RELEASE}}\n' {names}; exit 0"
+        );
+        let installed = new_node.remote.script(&query).await?;
+        let installed = BTreeMap::from_iter(
+            installed
+                .lines()
+                .filter_map(|line| line.strip_prefix("installed ")?.split_once(' ')),
+        );
+        let is_same_family = manager == self.peer.system.manager;
+        missing.retain(|name, one| {
+            installed.get(name.as_str()).is_none_or(|version| {
+                is_same_family && !one.is_of_distribution && *version != one.version
+            })
+        });
+        let exact = Vec::from_iter(
+            missing
+                .iter()
+                .filter(|(_, one)| !one.is_of_distribution)
+                .map(|(name, one)| format!("{name}={}", one.version)),
+        );
+        let mut offers = String::new();
+        if is_same_family && !exact.is_empty() {
+            offers = self
+                .peer
+                .remote
+                .script(&format!(
+                    "packages={}\n{}",
+                    quote(&exact.join(" ")),
+                    include_str!("find_sources.sh")
+                ))
+                .await?;
+        }
+        let offers = BTreeMap::from_iter(offers.lines().filter_map(|line| line.split_once(' ')));
+        let can_be_had = |name: &str, one: &NodePackage| {
+            is_same_family && (one.is_of_distribution || offers.contains_key(name))
+        };
+        // The operator's playbook may install them.
+        if matches!(self.provisioner, NodeProvisioner::Own(_)) {
+            missing.retain(|name, one| can_be_had(name, one));
+        }
+        let lost = Vec::from_iter(missing.iter().filter(|(name, one)| !can_be_had(name, one)));
+        if !lost.is_empty() {
+            let names = Vec::from_iter(
+                lost.iter()
+                    .map(|(name, one)| format!("{name} {}", one.version)),
+            )
+            .join(", ");
+            let why = if is_same_family {
+                format!("no package source of {template} offers that now")
+            } else {
+                format!("{template} has another package manager")
+            };
+            let mut failure = StepFailure::new(format!("{host} needs {names}, but {why}")).hint(
+                format!("install that on {host} yourself, then run this command again"),
+            );
+            if lost
+                .iter()
+                .any(|(name, _)| KUBERNETES_PACKAGES.contains(&name.as_str()))
+            {
+                failure = failure.hint("to copy the programs of Kubernetes without their packages, set `provisioner: binaries` for that host in the inventory");
+            }
+            return Err(failure);
+        }
+        let paths = offers.values().flat_map(|paths| paths.split_whitespace());
+        let paths = BTreeSet::from_iter(paths.filter(|path| {
+            SOURCE_DIRECTORIES
+                .iter()
+                .any(|known| path.starts_with(known))
+        }));
+        let sources = self.read_sources(&Vec::from_iter(paths)).await?;
+        Ok(PackagePlan {
+            missing,
+            sources,
+            held,
+        })
+    }
+
+    /// A source can install anything. So a second node must have the same, as with programs.
+    async fn read_sources(&self, paths: &[&str]) -> Result<Vec<NodeFile>, StepFailure> {
+        if paths.is_empty() {
+            return Ok(Vec::new());
+        }
+        let files = host_files::files(&self.peer.remote, paths).await?;
+        if let Some(witness) = &self.witness {
+            let others = host_files::files(&witness.remote, paths).await?;
+            for (path, file) in &files {
+                if others
+                    .get(path)
+                    .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
+                {
+                    self.cx.warn(
+                        Some(&self.peer.remote.name),
+                        format!(
+                            "make sure that you trust its {path}: {} doesn't have the same",
+                            witness.remote.name
+                        ),
+                    );
+                }
+            }
+        }
+        // From Debian 13 on, apt doesn't read trusted.gpg.
+        let place = |path: String| {
+            if path == "/etc/apt/trusted.gpg" {
+                path + ".d/kubernetes-node.gpg"
+            } else {
+                path
+            }
+        };
+        Ok(Vec::from_iter(files.into_iter().map(|(path, file)| {
+            NodeFile::File {
+                path: place(path),
+                rights: file.rights(),
+                content: file.bytes,
+            }
+        })))
+    }
+}

@@ -1,0 +1,153 @@
+//! A new node gets its packages and images without the internet: from a bundle, or else from healthy nodes.
+
+use super::join_context::{JoinContext, NewNode};
+use crate::engine::StepFailure;
+use crate::facts::node;
+use crate::facts::template::container_runtime::ContainerRuntime;
+use crate::steps::probe_pod;
+use crate::tools::bundle::image_name::ImageName;
+use crate::tools::bundle::image_store::LOCAL_FLAG;
+use crate::tools::bundle::peer_images::PeerImages;
+use kopsrun_journal::EventSink;
+use std::collections::BTreeSet;
+
+/// crictl pulls as the kubelet would. ctr knows the mirrors, and gets the runtime's proxy.
+const PULL_WITH_CONTAINERD: &str = r#"ctr -n k8s.io images list -q | grep -qxF $image || timeout 120 crictl pull $image || {
+  for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do export "$pair"; done
+  timeout 120 ctr -n k8s.io images pull $(local_flag pull) --hosts-dir /etc/containerd/certs.d $image
+}"#;
+
+impl JoinContext {
+    /// What the bundle can't give is copied from the template afterwards.
+    pub(super) async fn install_from_bundle(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let Some(bundle) = self.bundles.for_host(&new_node.host) else {
+            return Ok(());
+        };
+        let mut names = Vec::new();
+        let runtime = new_node.remote.script("systemctl cat containerd.service");
+        let is_copied = self.peer.system.programs.iter().any(|one| {
+            one.path.ends_with("/containerd") && self.peer.system.owner(&one.path).is_none()
+        });
+        if self.has_containerd() && !is_copied && runtime.await.is_err() {
+            names.push("containerd");
+        }
+        // Where the other nodes' kubelets are not from packages, the packages' unit would start the wrong one.
+        let is_packaged = self
+            .peer
+            .system
+            .programs
+            .iter()
+            .any(|program| &*program.path == "/usr/bin/kubelet");
+        if is_packaged && bundle.has_version(&self.version) {
+            names.extend(["kubeadm", "kubelet", "kubectl"]);
+        }
+        if !names.is_empty() {
+            bundle.copy_packages().await?;
+            bundle.install_packages(&names).await?;
+        }
+        Ok(())
+    }
+
+    fn has_containerd(&self) -> bool {
+        self.peer.runtime == Some(ContainerRuntime::Containerd)
+    }
+
+    /// The runtime runs with its final settings, and the kubelet has not started yet.
+    ///
+    /// # Errors
+    /// The machine can't get the sandbox image, without which no pod starts.
+    pub(super) async fn provide_images(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let host = &new_node.host;
+        let sandbox = ImageName::parse(
+            new_node
+                .remote
+                .script(probe_pod::SANDBOX_IMAGE)
+                .await?
+                .trim(),
+        );
+        let sandbox = sandbox.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{host}: the runtime's settings have no valid sandbox image"
+            ))
+        })?;
+        let pull = match self.peer.runtime {
+            Some(ContainerRuntime::Containerd) => {
+                self.import_images(new_node, &sandbox).await?;
+                PULL_WITH_CONTAINERD
+            }
+            Some(ContainerRuntime::Docker) => {
+                "docker image inspect $image || timeout 120 docker pull $image"
+            }
+            _ => "! command -v crictl || crictl inspecti $image || timeout 120 crictl pull $image",
+        };
+        let script = format!(
+            "image={sandbox}; {LOCAL_FLAG}\nsaid=$({{ {pull}; }} 2>&1) || echo \"failed: $(echo \"$said\" | tail -n 1 | cut -c -300)\""
+        );
+        match new_node.remote.script(&script).await?.as_str() {
+            "" => Ok(()),
+            why => Err(StepFailure::new(format!("{host} lacks the sandbox image {sandbox}, and the pull {why}"))
+                .hint("let the machine reach the registry, or import the image there; then run this command again")),
+        }
+    }
+
+    async fn import_images(
+        &self,
+        new_node: &NewNode,
+        sandbox: &ImageName,
+    ) -> Result<(), StepFailure> {
+        let bundle = self.bundles.for_host(&new_node.host);
+        if let Some(bundle) = bundle.filter(|bundle| bundle.has_version(&self.version)) {
+            bundle.import_images().await?;
+        }
+        // Most nodes can pull: they must join even if this fails.
+        if let Err(why) = self.copy_peer_images(new_node, sandbox).await {
+            self.cx.warn(
+                Some(&new_node.host),
+                format!("images can't be copied from other nodes: {why}"),
+            );
+        }
+        Ok(())
+    }
+
+    async fn copy_peer_images(
+        &self,
+        new_node: &NewNode,
+        sandbox: &ImageName,
+    ) -> Result<(), StepFailure> {
+        let nodes = self.kube.nodes().await?;
+        let template = node::require_node(&self.cx.site, &nodes, &self.peer.remote.name)?;
+        let info = template
+            .status
+            .as_ref()
+            .and_then(|status| status.node_info.as_ref());
+        let peers = PeerImages {
+            cx: &self.cx,
+            nodes: &nodes,
+            architecture: info.map_or("", |info| &info.architecture),
+            exporting: &self.bringing,
+        };
+        let mut wanted = self.list_system_images(node::name(template)).await?;
+        wanted.insert(sandbox.clone());
+        peers.copy_missing(&new_node.remote, &wanted).await
+    }
+
+    /// Of the template's static pods and `DaemonSet` pods, and of the cluster's DNS.
+    async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
+        let has_same_role = self.has_same_role();
+        let mut pods = self.kube.pods_on(template, "").await?;
+        pods.retain(|pod| {
+            let mut owners = pod.metadata.owner_references.iter().flatten();
+            owners.any(|owner| owner.kind == "DaemonSet" || owner.kind == "Node" && has_same_role)
+        });
+        pods.extend(self.kube.pods_with("k8s-app=kube-dns").await?);
+        let specs = pods.iter().filter_map(|pod| pod.spec.as_ref());
+        let containers = specs.flat_map(|spec| {
+            spec.init_containers
+                .iter()
+                .flatten()
+                .chain(&spec.containers)
+        });
+        let names = containers.filter_map(|container| container.image.as_deref());
+        Ok(names.filter_map(ImageName::parse).collect())
+    }
+}

@@ -1,0 +1,186 @@
+//! From facts to a decision: whether machines may become nodes. Pure, so that every situation can be made in a test.
+
+use crate::engine::StepFailure;
+use crate::steps::inspect_machine::NewMachineInspection;
+use crate::steps::provisioner::NodeProvisioner;
+use kopsrun_cluster::kube::Node;
+use std::collections::BTreeSet;
+
+/// Everything that was seen, at one moment.
+pub(super) struct AddFacts<'a> {
+    pub(super) nodes: &'a [Node],
+    /// The host that the new ones are made after, and whether it lives with swap.
+    pub(super) template: &'a str,
+    pub(super) template_swaps: bool,
+    pub(super) provisioner: &'a NodeProvisioner,
+    /// By host; the error: why it can't be read.
+    pub(super) machines: Vec<(&'a str, Result<MachineFacts, StepFailure>)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct MachineFacts {
+    /// What Kubernetes will call it.
+    pub(super) name: String,
+    pub(super) look: NewMachineInspection,
+    pub(super) is_of_another_cluster: bool,
+    /// Another machine is the node of that name, and is ready.
+    pub(super) name_is_in_use: bool,
+    /// Why it doesn't get to the API server.
+    pub(super) no_api: Option<String>,
+    /// Its labels or taints in the inventory, or its hostname. Told when the machine itself is fit.
+    pub(super) wrong_setting: Option<StepFailure>,
+}
+
+/// Whether the hosts become control-plane nodes. Who takes the place of one becomes one, whatever group the host is in yet.
+///
+/// # Errors
+/// Such a one doesn't come alone.
+pub(super) fn joins_control_plane(
+    hosts: &[String],
+    replaced: Option<&String>,
+    planes: &[String],
+) -> Result<bool, StepFailure> {
+    let plane = hosts
+        .iter()
+        .chain(replaced)
+        .any(|host| planes.contains(host));
+    match plane && hosts.len() > 1 {
+        true => Err(StepFailure::new(
+            "control-plane nodes must be added one at a time, and not together with worker nodes",
+        )
+        .hint("add one host, wait until it is Ready, then add the next")),
+        false => Ok(plane),
+    }
+}
+
+/// What the plan says about how the nodes are made.
+///
+/// # Errors
+/// A machine isn't fit. Each such one is named, so that one round of repairs is enough.
+pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
+    let (mut names, mut unfit) = (BTreeSet::new(), Vec::new());
+    for (host, machine) in &facts.machines {
+        let checked = machine.as_ref().map_err(Clone::clone).and_then(|machine| {
+            check_machine(machine, facts)?;
+            match names.insert(&machine.name) {
+                true => Ok(()),
+                false => Err(StepFailure::new(
+                    "another new machine has the same hostname",
+                )),
+            }
+        });
+        unfit.extend(
+            checked
+                .err()
+                .map(|why| (format!("{host}: {}", why.message), why.hints)),
+        );
+    }
+    let mut unfit = unfit.into_iter();
+    if let Some((first, hints)) = unfit.next() {
+        let hints = hints.into_iter().chain(unfit.map(|(other, _)| other));
+        return Err(hints.fold(StepFailure::new(first), StepFailure::hint));
+    }
+    let how = match facts.provisioner {
+        NodeProvisioner::Kubeadm => "joined by kubeadm",
+        NodeProvisioner::Binaries => "its binaries and settings are copied",
+        NodeProvisioner::Kubespray(_) => "installed by kubespray",
+        NodeProvisioner::Own(_) => "installed by your playbook",
+    };
+    Ok(format!("template node {}: {how}", facts.template))
+}
+
+fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), StepFailure> {
+    let name = &machine.name;
+    let mut problems = machine
+        .look
+        .problems(name, facts.nodes, facts.template_swaps);
+    if machine.is_of_another_cluster {
+        problems.push("it belongs to another cluster".to_owned());
+    }
+    if machine.name_is_in_use {
+        problems.push(format!(
+            "the node {name} already exists on another machine and is Ready"
+        ));
+    }
+    let mut problems = problems.into_iter().chain(machine.no_api.clone());
+    match problems.next() {
+        Some(first) => Err(problems.fold(StepFailure::new(first), StepFailure::hint)),
+        None => machine.wrong_setting.clone().map_or(Ok(()), Err),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(name: &str) -> MachineFacts {
+        MachineFacts {
+            name: name.to_owned(),
+            look: NewMachineInspection {
+                free: u64::MAX,
+                systemd: true,
+                ..NewMachineInspection::default()
+            },
+            ..MachineFacts::default()
+        }
+    }
+
+    fn plan_for(
+        machines: Vec<(&str, Result<MachineFacts, StepFailure>)>,
+    ) -> Result<String, StepFailure> {
+        plan(&AddFacts {
+            nodes: &[],
+            template: "node4",
+            template_swaps: false,
+            provisioner: &NodeProvisioner::Kubeadm,
+            machines,
+        })
+    }
+
+    #[test]
+    fn every_machine_that_isnt_fit_is_named() {
+        let fit = plan_for(vec![("a", Ok(machine("a"))), ("b", Ok(machine("b")))]);
+        assert_eq!(
+            fit.expect("a plan"),
+            "template node node4: joined by kubeadm"
+        );
+        let foreign = MachineFacts {
+            is_of_another_cluster: true,
+            no_api: Some("a firewall?".to_owned()),
+            wrong_setting: Some(StepFailure::new("no taint")),
+            ..machine("b")
+        };
+        let taken = MachineFacts {
+            name_is_in_use: true,
+            ..machine("e")
+        };
+        let refused = plan_for(vec![
+            ("a", Ok(machine("a"))),
+            ("b", Ok(foreign)),
+            ("c", Ok(machine("a"))),
+            ("d", Err(StepFailure::new("no connection"))),
+            ("e", Ok(taken)),
+        ])
+        .expect_err("refused");
+        assert_eq!(refused.message, "b: it belongs to another cluster");
+        assert_eq!(
+            refused.hints,
+            [
+                "a firewall?",
+                "c: another new machine has the same hostname",
+                "d: no connection",
+                "e: the node e already exists on another machine and is Ready"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_control_plane_node_comes_alone() {
+        let [cp, a, b] = ["cp", "a", "b"].map(str::to_owned);
+        let planes = [cp.clone()];
+        let joins = |hosts: &[String], replaced| joins_control_plane(hosts, replaced, &planes).ok();
+        assert_eq!(joins(&[a.clone(), b], None), Some(false));
+        assert_eq!(joins(std::slice::from_ref(&a), Some(&cp)), Some(true));
+        assert_eq!(joins(&[a, cp.clone()], None), None);
+    }
+}

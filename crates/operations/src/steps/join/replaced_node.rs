@@ -1,0 +1,86 @@
+//! What a node was like before it was replaced. Its successor gets its labels and taints.
+
+use crate::engine::RunContext;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::intents;
+use crate::facts::api_route::former_address;
+use crate::facts::node;
+use crate::facts::node::rewrite_settings::NodeNames;
+use crate::steps::labels_taints::NodeMarks;
+use kopsrun_cluster::kube::Node;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The file of a run that has it.
+const BEFORE: &str = "node.json";
+
+/// Written down before the node is deleted, because nothing else remembers it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplacedNode {
+    pub(crate) node: String,
+    /// The id of its object: one that has another is the new node.
+    pub(crate) uid: String,
+    pub(super) marks: NodeMarks,
+    /// In Kubernetes.
+    #[serde(default)]
+    name: String,
+    /// Its InternalIPs.
+    #[serde(default)]
+    addresses: Vec<String>,
+}
+
+/// What the node was like before the first run that replaces it: as it is now, or as an interrupted run has written it down.
+pub(crate) fn state_before_replacement(
+    cx: &RunContext,
+    node: &str,
+    now: Option<&Node>,
+) -> ReplacedNode {
+    let earlier = cx.find_intent(&intents::NODE_JOINS, BEFORE, |before: &ReplacedNode| {
+        before.node == node
+    });
+    earlier.unwrap_or_else(|| ReplacedNode {
+        node: node.to_owned(),
+        uid: now
+            .and_then(|node| node.metadata.uid.clone())
+            .unwrap_or_default(),
+        name: now.map_or(node, node::name).to_owned(),
+        marks: now.map(NodeMarks::from_node).unwrap_or_default(),
+        addresses: now
+            .into_iter()
+            .flat_map(node::internal_addresses)
+            .map(str::to_owned)
+            .collect(),
+    })
+}
+
+impl ReplacedNode {
+    pub(super) fn names(&self, site: &ClusterSite) -> NodeNames {
+        NodeNames {
+            name: self.name.clone(),
+            address: self
+                .addresses
+                .first()
+                .cloned()
+                .or_else(|| node::address(site, &self.node))
+                .unwrap_or_default(),
+            second_address: self.addresses.get(1).cloned().unwrap_or_default(),
+        }
+    }
+
+    /// Those that it had, if the machine that has its name now has others.
+    pub(crate) async fn former_addresses(&self, cx: &RunContext) -> BTreeSet<String> {
+        match cx.site.host(&self.node).await {
+            Ok(machine) => former_address::find(&cx.site, &machine, self.addresses.clone()).await,
+            // Its host key may be unconfirmed: the plan goes by the inventory.
+            Err(_) if cx.mode.plan_only => {
+                former_address::keep_if_unlisted(&cx.site, self.addresses.clone())
+            }
+            Err(_) => BTreeSet::new(),
+        }
+    }
+
+    /// To be written down before the first change.
+    pub(crate) fn as_run_file(&self) -> (&'static str, Vec<u8>) {
+        (BEFORE, serde_json::to_vec_pretty(self).unwrap_or_default())
+    }
+}

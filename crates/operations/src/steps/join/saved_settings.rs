@@ -1,0 +1,152 @@
+//! A replaced node keeps the settings in which it differed from the others: a GPU node stays a GPU node.
+
+use super::ReplacedNode;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::cluster_identity::sets_of_this_cluster;
+use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
+use crate::facts::template::compare_files::compare_contents;
+use crate::facts::template::template_node::{TemplateNode, is_of_plane};
+use kopsrun_backup::find_certificates::{self, HostFile};
+use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The variable that turns this off, for a machine that was broken or broken into.
+pub(super) const KEEP: &str = "kopsrun_keep_node_settings";
+
+type FilesByPath = BTreeMap<String, HostFile>;
+
+#[derive(Default)]
+pub(super) struct SavedSettings {
+    /// Of the old machine.
+    pub(super) names: NodeNames,
+    pub(super) files: FilesByPath,
+    pub(super) notes: Vec<String>,
+}
+
+impl SavedSettings {
+    /// From the newest set that has the old node and the template. One that can't be read is a note: the replacement may be urgent.
+    pub(super) async fn read(
+        site: &ClusterSite,
+        old: &ReplacedNode,
+        template: &TemplateNode,
+    ) -> Result<Self, StepFailure> {
+        match (site.variable)(&old.node, KEEP)
+            .unwrap_or_default()
+            .to_lowercase()
+            .as_str()
+        {
+            "false" | "no" => return Ok(Self::default()),
+            "" | "true" | "yes" => {}
+            other => {
+                return Err(StepFailure::new(format!(
+                    "{}: {KEEP} is '{other}'; expected true or false",
+                    old.node
+                )));
+            }
+        }
+        Ok(Self::read_newest(site, old, template)
+            .await
+            .unwrap_or_else(|why| Self {
+                notes: vec![format!(
+                    "settings that only {} had are not restored: {}",
+                    old.node, why.message
+                )],
+                ..Self::default()
+            }))
+    }
+
+    async fn read_newest(
+        site: &ClusterSite,
+        old: &ReplacedNode,
+        template: &TemplateNode,
+    ) -> Result<Self, StepFailure> {
+        let hosts = [&old.node, &template.remote.name];
+        let mut sets = kopsrun_backup::list(&site.backups)?.sets;
+        // A set from after the machine was lost may have its empty successor. A worker's files never reach a control-plane node.
+        sets.retain(|set| {
+            hosts.iter().all(|host| {
+                set.manifest.node(host).is_some_and(|one| {
+                    one.is_of_worker() != template.is_plane
+                        && one.file(KUBELET_KUBECONFIG).is_some()
+                })
+            })
+        });
+        if !sets.is_empty() {
+            sets.retain(sets_of_this_cluster(site).await?);
+        }
+        let Some(set) = sets.pop() else {
+            return Ok(Self::default());
+        };
+        let [own, usual] = hosts.map(|host| {
+            let (tar, _) = set.read_verified_archive(host, &site.backup_keys)?;
+            std::fs::read(tar.path())
+                .and_then(|tar| find_certificates::files(&tar))
+                .map_err(|error| StepFailure::new(format!("{}: {error}", set.manifest.set)))
+        });
+        let names = HostSubstitution {
+            from: old.names(site),
+            to: template.who.clone(),
+        };
+        let files = select_own_files(own?, [&usual?, &template.files], &names);
+        let paths = Vec::from_iter(files.keys().map(String::as_str)).join(", ");
+        let note = format!(
+            "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KEEP}: false` in the inventory)",
+            old.node, set.manifest.set
+        );
+        Ok(Self {
+            names: names.from,
+            notes: Vec::from_iter((!files.is_empty()).then_some(note)),
+            files,
+        })
+    }
+}
+
+/// Those that the template had neither then nor now. What was changed on all nodes since the backup stays changed.
+fn select_own_files(
+    mut files: FilesByPath,
+    template: [&FilesByPath; 2],
+    names: &HostSubstitution,
+) -> FilesByPath {
+    files.retain(|path, file| {
+        let mut usual = template.iter().filter_map(|files| files.get(path));
+        MACHINE_SETTINGS
+            .iter()
+            .any(|known| Path::new(path).starts_with(known))
+            && !is_of_plane(path)
+            && usual.all(|other| {
+                compare_contents([file.bytes.expose(), other.bytes.expose()], names).is_some()
+            })
+    });
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::host_files;
+
+    #[test]
+    fn only_what_set_the_node_apart_is_kept() {
+        let files = |runtime: &str, kubelet: &str| {
+            let (runtime, kubelet) = (runtime.to_owned(), kubelet.to_owned());
+            host_files(&[
+                ("/etc/containerd/config.toml", &runtime),
+                ("/etc/cron.d/job", &runtime),
+                ("/etc/kubernetes/manifests/etcd.yaml", &runtime),
+                ("/etc/default/kubelet", &kubelet),
+            ])
+        };
+        let names = HostSubstitution {
+            from: NodeNames::default(),
+            to: NodeNames::default(),
+        };
+        let kept = select_own_files(
+            files("gpu", "old"),
+            [&files("runc", "old"), &files("runc", "new")],
+            &names,
+        );
+        assert_eq!(Vec::from_iter(kept.keys()), ["/etc/containerd/config.toml"]);
+    }
+}

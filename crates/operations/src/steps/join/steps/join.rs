@@ -1,0 +1,236 @@
+//! New nodes show that they work, and then take pods.
+
+use super::names;
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::node::api;
+use crate::facts::node::kubeconfig;
+use crate::facts::template::diff;
+use crate::facts::template::node_system::ProgramCheck;
+use crate::steps::join::join_context::{JoinContext, NewNode, PAUSE};
+use crate::steps::probe_pod::{PodProbe, ProbeTarget};
+use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::supervise;
+use crate::steps::{maintenance_cordon, readiness};
+use futures::future::join_all;
+use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::quote;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// With places among the new nodes.
+type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
+
+pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedStep {
+    let (work, who) = &nodes;
+    let how = match work.provisioner {
+        NodeProvisioner::Kubeadm => "run kubeadm join with a temporary token",
+        NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
+            "issue the kubelet certificate, start the services"
+        }
+        NodeProvisioner::Kubespray(_) => "run kubespray",
+    };
+    StepDefinition::new(id, check, run)
+        .title(format!(
+            "Join {} to the cluster",
+            hosts[who.clone()].join(", ")
+        ))
+        .sentence(format!(
+            "{how}, set labels and taints, wait until it is healthy"
+        ))
+        .undo(undo)
+        .bind_context(&Arc::new(nodes))
+}
+
+async fn check((work, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
+    let new_nodes = &work.new_nodes[who.clone()];
+    for new_node in new_nodes {
+        if work.unmet_condition(new_node).await?.is_some() {
+            return Ok(StepCheck::Needed);
+        }
+    }
+    let verb = if new_nodes.len() == 1 { "is" } else { "are" };
+    Ok(StepCheck::Done(format!(
+        "{} {verb} Ready",
+        names(new_nodes)
+    )))
+}
+
+async fn run((work, who): &JoiningNodes) -> Result<(), StepFailure> {
+    let each = work.new_nodes[who.clone()]
+        .iter()
+        .map(|new_node| work.join_one(new_node));
+    // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
+    join_all(each).await.into_iter().collect()
+}
+
+async fn undo((work, who): &JoiningNodes) -> Result<String, StepFailure> {
+    work.undo_join(&work.new_nodes[who.clone()]).await
+}
+
+impl JoinContext {
+    /// What is left to do until it takes pods; none: nothing.
+    async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
+        let name = &new_node.who.name;
+        let Some(node) = self.node_of(new_node).await? else {
+            return Ok(Some(format!(
+                "the machine has not registered as {name} yet"
+            )));
+        };
+        if !new_node.marks.are_on(&node) {
+            return Ok(Some(format!("{name} is missing labels or taints")));
+        }
+        if maintenance_cordon::is_held(&node) {
+            return Ok(Some(format!("{name} is still in maintenance")));
+        }
+        readiness::unmet_condition(&self.kube, name, &readiness::ReadinessConditions::default())
+            .await
+    }
+
+    async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        self.register_node(new_node).await?;
+        // All waits share `--ready-timeout`.
+        let begin = Instant::now();
+        let time_left = || {
+            self.patience
+                .saturating_sub(Duration::from_secs(begin.elapsed().as_secs()))
+        };
+        if self.plane {
+            api::wait_for_apiserver(&self.cx.site, &new_node.host, time_left(), self.cx.wait())
+                .await?;
+            // Without its scheduler it is Ready too, and the old node would be removed.
+            supervise::start_and_wait(&new_node.remote, time_left(), self.cx.wait()).await?;
+            let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
+            if let Some(own) = kubeconfig::value(&settings, "server") {
+                self.turn_to(new_node, &own).await?;
+            }
+        } else if self.provisioner == NodeProvisioner::Kubeadm {
+            // The balancer of the node's own runs only when its kubelet does.
+            let server = self.cluster(new_node)?.server;
+            self.turn_to(new_node, &server).await?;
+        }
+        let name = &new_node.who.name;
+        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+        let node = self.kube.node(name).await?.ok_or_else(gone)?;
+        let is_new = self.is_being_made(&node);
+        let wait = self.cx.wait();
+        let probe = PodProbe {
+            site: &self.cx.site,
+            kube: &self.kube,
+            wait,
+        };
+        let target = ProbeTarget {
+            host: &new_node.host,
+            node: &node,
+            // A control-plane node is of use without pods, and may be what brings a scheduler back.
+            taints: (is_new && !self.plane).then_some(new_node.marks.taints.as_slice()),
+        };
+        self.approve_serving_certificate(new_node).await;
+        let wanted = readiness::ReadinessConditions::default();
+        let admit = async {
+            loop {
+                // The test pod runs while the node shows that it stays Ready.
+                let settle = readiness::wait(&self.kube, name, &wanted, time_left(), wait);
+                let test = async {
+                    let is_fit = async || {
+                        let unmet = readiness::unmet_condition(&self.kube, name, &wanted).await;
+                        Ok(unmet
+                            .unwrap_or_else(|error| Some(error.message))
+                            .map_or(Ok(()), Err))
+                    };
+                    let on_timeout = |_| StepFailure::new(format!("{name} doesn't stay Ready"));
+                    wait.until(name, (PAUSE, time_left()), is_fit, on_timeout)
+                        .await?;
+                    probe.verify_target(target, time_left(), None).await
+                };
+                let (settled, tested) = tokio::join!(settle, test);
+                settled.and(tested)?;
+                maintenance_cordon::release(&self.kube, name).await?;
+                // A pod that every node needs may have come late.
+                let Some(why) = self.unmet_condition(new_node).await? else {
+                    return Ok(());
+                };
+                if is_new {
+                    self.cordon(name).await?;
+                }
+                if begin.elapsed() > self.patience {
+                    return Err(StepFailure::new(why));
+                }
+                wait.begin(name).pause(PAUSE, &why).await?;
+            }
+        };
+        let (admitted, comparison) =
+            tokio::join!(admit, self.compare_with_template(new_node, &node));
+        admitted?;
+        match comparison {
+            Ok(Some((level, text))) => self.cx.emit(RunEvent::Note {
+                level,
+                text,
+                host: Some(new_node.host.clone()),
+            }),
+            Ok(None) => {}
+            Err(why) => self.cx.warn(
+                Some(&new_node.host),
+                format!("it was not compared with other nodes: {}", why.message),
+            ),
+        }
+        Ok(())
+    }
+
+    /// None: it is the first of its role.
+    async fn compare_with_template(
+        &self,
+        new_node: &NewNode,
+        node: &Node,
+    ) -> Result<Option<(MessageLevel, String)>, StepFailure> {
+        let (host, peer) = (new_node.host.as_str(), self.peer.remote.name.as_str());
+        let Some(template) = self
+            .kube
+            .node(&self.peer.who.name)
+            .await?
+            .filter(|_| self.has_same_role())
+        else {
+            return Ok(None);
+        };
+        // Copies were checked when they arrived.
+        let check = if self.is_kubesprays() {
+            ProgramCheck::Checksum
+        } else {
+            ProgramCheck::Size
+        };
+        let found = diff::compare_hosts(
+            &self.cx.site,
+            [(host, node), (peer, &template)],
+            self.plane,
+            check,
+        )
+        .await?;
+        Ok(Some(if found.is_empty() {
+            (
+                MessageLevel::Info,
+                format!("its programs and settings are like those of {peer}"),
+            )
+        } else {
+            (
+                MessageLevel::Warning,
+                format!(
+                    "it differs from {peer} in: {} (kopsrun node diff {host} {peer})",
+                    diff::summarize_differences(&found)
+                ),
+            )
+        }))
+    }
+
+    /// Its kubelet speaks to this API server.
+    async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), StepFailure> {
+        let script = format!(
+            "grep -qF {} {path} || {{ sed -i {} {path} && systemctl restart kubelet; }}",
+            quote(&format!("server: {server}")),
+            quote(&format!("s|server: .*|server: {server}|")),
+            path = quote(&self.peer.kubeconfig_path)
+        );
+        new_node.remote.script(&script).await?;
+        Ok(())
+    }
+}

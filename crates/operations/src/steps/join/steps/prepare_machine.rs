@@ -1,0 +1,274 @@
+//! Programs and settings come to all new machines at once. The cluster notices nothing.
+
+use super::prove_machine::PROVEN;
+use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::copy_binary::SHA256;
+use crate::facts::template::container_runtime::ContainerRuntime;
+use crate::facts::template::node_files::NodeFile;
+use crate::facts::template::node_system::NodeProgram;
+use crate::steps::credentials;
+use crate::steps::join::join_context::{JoinContext, NewNode, STEP_FILE};
+use crate::steps::provisioner::NodeProvisioner;
+use futures::FutureExt;
+use kopsrun_backup::progress::ProgressMeter;
+use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// `receive PATH BYTES SHA256` takes the next program from the stream. None is in place before it has the content that other nodes have confirmed.
+const RECEIVE: &str = r#"umask 022
+receive() {
+  new=${1%/*}/.kopsrun-new
+  mkdir -p "${1%/*}" && rm -f "$new" || exit
+  sum=$(dd bs=64K iflag=count_bytes,fullblock count="$2" status=none | tee "$new" | sha256 /dev/stdin)
+  [ "$(stat -c %s "$new")" = "$2" ] || { rm -f "$new"; echo "$1 is incomplete" >&2; exit 1; }
+  [ "$sum" = "$3" ] || { rm -f "$new"; echo "$1 doesn't match the checksum that the template reported earlier" >&2; exit 1; }
+  chmod 755 "$new" && mv -fT "$new" "$1" || exit
+  ! command -v restorecon || restorecon "$1"
+  sync "$1" "${1%/*}" &
+}"#;
+
+pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
+    let peer = &work.peer.remote.name;
+    let sentence = match &work.provisioner {
+        NodeProvisioner::Own(path) => format!("run the tag 'prepare' of {path}"),
+        NodeProvisioner::Kubespray(_) => "nothing to do: kubespray prepares the machine".to_owned(),
+        _ => format!(
+            "install the container runtime, binaries and settings as on {peer}; try the kubelet without the cluster"
+        ),
+    };
+    StepDefinition::new(
+        "prepare-machine",
+        JoinContext::check_prepared,
+        JoinContext::prepare,
+    )
+    .title(format!("Prepare {} for Kubernetes", hosts.join(", ")))
+    .sentence(sentence)
+    .bind_context(work)
+}
+
+impl JoinContext {
+    async fn check_prepared(&self) -> Result<StepCheck, StepFailure> {
+        if self.is_kubesprays() {
+            return Ok(StepCheck::Done("left to kubespray".to_owned()));
+        }
+        for new_node in &self.new_nodes {
+            if new_node.is_prepared.load(Ordering::Relaxed) || self.is_node(new_node).await? {
+                continue;
+            }
+            let (remote, plan) = (&new_node.remote, &new_node.plan);
+            let is_proven = self.node_of(new_node).await?.is_some()
+                || remote.script(&format!("[ -e {PROVEN} ]")).await.is_ok();
+            if !is_proven
+                || !credentials::missing_files(&plan.files, remote, &self.adoption(new_node))
+                    .await?
+                    .is_empty()
+                || !find_missing_programs(new_node, plan.programs.iter().collect())
+                    .await?
+                    .is_empty()
+            {
+                return Ok(StepCheck::Needed);
+            }
+        }
+        let peer = &self.peer.remote.name;
+        Ok(StepCheck::Done(format!(
+            "binaries and settings match {peer}"
+        )))
+    }
+
+    /// All machines at once.
+    async fn prepare(&self) -> Result<(), StepFailure> {
+        let each = self
+            .new_nodes
+            .iter()
+            .map(|new_node| self.prepare_one(new_node));
+        futures::future::try_join_all(each).await.map(drop)
+    }
+
+    async fn prepare_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        if self.is_node(new_node).await? {
+            return Ok(());
+        }
+        let plan = &new_node.plan;
+        // A package, a bundle or the operator's playbook may bring a program. Then it is copied only if it still differs.
+        let is_own = matches!(self.provisioner, NodeProvisioner::Own(_));
+        let (late, early): (Vec<_>, Vec<_>) = plan
+            .programs
+            .iter()
+            .partition(|one| is_own || self.peer.system.owner(&one.path).is_some());
+        let system = self.prepare_system(new_node).boxed().shared();
+        let tools = async {
+            system.clone().await?;
+            self.install_tools(new_node).await;
+            Ok::<_, StepFailure>(())
+        }
+        .boxed()
+        .shared();
+        let runtime = async {
+            self.copy_programs(new_node, early).await?;
+            system.clone().await?;
+            self.copy_programs(new_node, late).await?;
+            self.place_files(new_node, &plan.files).await?;
+            // CRI-O and Docker call other programs when they start.
+            if self.peer.runtime != Some(ContainerRuntime::Containerd) {
+                tools.clone().await?;
+            }
+            self.start_runtime(new_node).await?;
+            self.provide_images(new_node).await
+        };
+        // Neither is cut short: a package manager that is killed leaves a broken system.
+        let (runtime, tools) = tokio::join!(runtime.boxed(), tools.clone());
+        runtime.and(tools)?;
+        self.try_kubelet(new_node).await?;
+        new_node.is_prepared.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) async fn place_files(
+        &self,
+        new_node: &NewNode,
+        files: &[NodeFile],
+    ) -> Result<(), StepFailure> {
+        credentials::place(
+            files,
+            &new_node.remote,
+            &self.peer.remote,
+            &self.adoption(new_node),
+        )
+        .await
+    }
+
+    /// Packages, the kernel, users and links.
+    async fn prepare_system(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let (system, packages, shares) = (
+            &self.peer.system,
+            &new_node.plan.packages,
+            &new_node.plan.files,
+        );
+        new_node.remote.script(&format!("rm -f {PROVEN}")).await?;
+        self.install_from_bundle(new_node).await?;
+        self.place_files(new_node, &packages.sources).await?;
+        let owners = |index: usize| {
+            let rights = shares.iter().flat_map(|share| match share {
+                NodeFile::File { rights, .. } => vec![rights],
+                NodeFile::Sibling(s) => vec![&s.rights, &s.key_rights],
+            });
+            let owners: BTreeSet<&String> = rights.map(|rights| &rights[index]).collect();
+            let named = |owner: &&&String| **owner != "root" && owner.parse::<u32>().is_err();
+            json!(owners.iter().filter(named).collect::<Vec<_>>())
+        };
+
+        let links = Vec::from_iter(
+            system
+                .links
+                .iter()
+                .map(|(path, to)| json!({ "path": path, "to": to })),
+        );
+        let versions = |is_exact: bool| {
+            let chosen = packages
+                .missing
+                .iter()
+                .filter(|(_, one)| one.is_of_distribution != is_exact);
+            json!(Vec::from_iter(
+                chosen.map(|(name, one)| format!("{name}={}", one.version))
+            ))
+        };
+        // Keys are made with it before the other tools are there.
+        let openssl = Vec::from_iter(new_node.plan.tools.get("openssl"));
+        let vars = [
+            ("node_packages", versions(true)),
+            ("node_system_packages", versions(false)),
+            ("node_held_packages", json!(packages.held)),
+            ("node_tools", json!(openssl)),
+            ("node_sysctls", json!(system.wanted_sysctls())),
+            ("node_modules", json!(Vec::from_iter(system.modules.keys()))),
+            ("node_links", json!(links)),
+            (
+                "node_has_bundle",
+                json!(self.bundles.for_host(&new_node.host).is_some()),
+            ),
+            ("node_users", owners(1)),
+            ("node_groups", owners(2)),
+        ];
+        self.run_part(new_node, "prepare", vars).await
+    }
+
+    /// Most nodes work without some of them, so a machine without a package mirror may still join.
+    async fn install_tools(&self, new_node: &NewNode) {
+        let (host, tools) = (&new_node.host, &new_node.plan.tools);
+        let file = self.cx.step_file(STEP_FILE);
+        if !tools.is_empty()
+            && let Err(why) = file
+                .run(host, "tools", vars([("node_tools", json!(tools))]))
+                .await
+        {
+            let names = Vec::from_iter(tools.iter().map(String::as_str)).join(", ");
+            self.cx.warn(
+                Some(host),
+                format!(
+                    "pods may need these packages, and not all could be installed: {names}: {}",
+                    why.message
+                ),
+            );
+        }
+    }
+
+    /// In one stream, of which the controller keeps nothing.
+    async fn copy_programs(
+        &self,
+        new_node: &NewNode,
+        wanted: Vec<&NodeProgram>,
+    ) -> Result<(), StepFailure> {
+        let missing = find_missing_programs(new_node, wanted).await?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let paths = Vec::from_iter(missing.iter().map(|one| quote(&one.path))).join(" ");
+        let calls = Vec::from_iter(missing.iter().map(|one| {
+            format!(
+                "receive {} {} {}",
+                quote(&one.path),
+                one.size,
+                quote(&one.sha256)
+            )
+        }))
+        .join("\n");
+        let (source, total) = (&self.peer.remote, missing.iter().map(|one| one.size).sum());
+        let meter = ProgressMeter::new(
+            &self.cx,
+            &format!("programs from {} to {}: ", source.name, new_node.host),
+        );
+        let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
+        Ok(source
+            .pipe_to(
+                &format!("cat {paths}"),
+                &new_node.remote,
+                &receive,
+                |count| meter.add(count, total),
+            )
+            .await?)
+    }
+}
+
+/// Those that the machine hasn't, or has otherwise.
+async fn find_missing_programs<'a>(
+    new_node: &NewNode,
+    mut wanted: Vec<&'a NodeProgram>,
+) -> Result<Vec<&'a NodeProgram>, StepFailure> {
+    if wanted.is_empty() {
+        return Ok(wanted);
+    }
+    let paths = Vec::from_iter(wanted.iter().map(|one| quote(&one.path))).join(" ");
+    let script = format!(
+        r#"{SHA256}; for p in {paths}; do [ ! -f "$p" ] || echo "$(sha256 "$p") $p"; done"#
+    );
+    let there = new_node.remote.script(&script).await?;
+    let there = BTreeSet::from_iter(there.lines().filter_map(|line| line.split_once(' ')));
+    wanted.retain(|one| !there.contains(&(one.sha256.as_str(), &*one.path)));
+    Ok(wanted)
+}

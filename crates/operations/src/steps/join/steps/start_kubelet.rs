@@ -1,0 +1,295 @@
+//! The machine becomes a node that takes no pods yet. A step of its own where its kubelet has to run etcd; else the first half of `join`.
+
+use super::prove_machine::PROVEN;
+use crate::engine::host_files;
+use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::node::kubeconfig;
+use crate::facts::node::rewrite_settings::HostSubstitution;
+use crate::facts::template::compare_files::compare_contents;
+use crate::facts::template::node_files::NodeFile;
+use crate::facts::urls::is_local;
+use crate::steps::join::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
+use crate::steps::kubespray;
+use crate::steps::provisioner::NodeProvisioner;
+use jiff::SignedDuration;
+use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::machine::layout::{
+    KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG, KUBEADM_KUBELET_CONFIG, KUBELET_UNIT,
+};
+use kopsrun_cluster::quote;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long kubeadm's token is good. A join takes a minute.
+const INVITED: SignedDuration = SignedDuration::from_mins(15);
+/// How long a kubelet may take at most to name itself to the cluster.
+const APPEAR: Duration = Duration::from_secs(120);
+/// What kubeadm is given, on the machine: only root can read it, and it is taken away at once.
+const JOIN: &str = "/run/kopsrun-join.yaml";
+const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
+/// The last mistake that a kubelet has told of, without the time and the line of its source.
+const COMPLAINT: &str = r"journalctl -u kubelet -n 100 -o cat --no-pager | sed -n 's/^[EF][0-9][^]]*] //p' | tail -n 1 | cut -c -400";
+const PRIVATE: [&str; 3] = ["0600", "root", "root"];
+
+pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
+    let sentence = "issue its certificate and start it, so that it can run the etcd member; no other pods are scheduled yet";
+    StepDefinition::new(
+        "start-kubelet",
+        JoinContext::check_enlisted,
+        JoinContext::enlist_all,
+    )
+    .title(format!("Start the kubelet on {}", hosts.join(", ")))
+    .sentence(sentence)
+    .undo(JoinContext::undo_enlist)
+    .bind_context(work)
+}
+
+impl JoinContext {
+    async fn check_enlisted(&self) -> Result<StepCheck, StepFailure> {
+        for new_node in &self.new_nodes {
+            let node = self.node_of(new_node).await?;
+            // Its marks come last: without them it may get pods that aren't meant for it.
+            if !node.is_some_and(|node| new_node.marks.are_on(&node)) {
+                return Ok(StepCheck::Needed);
+            }
+        }
+        Ok(StepCheck::Done("running and registered".to_owned()))
+    }
+
+    async fn enlist_all(&self) -> Result<(), StepFailure> {
+        let each = self
+            .new_nodes
+            .iter()
+            .map(|new_node| self.register_node(new_node));
+        futures::future::try_join_all(each).await.map(drop)
+    }
+
+    /// The machine is a node that takes no pods yet.
+    pub(super) async fn register_node(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let registered = self.register(new_node).await;
+        registered.and(self.remove_token(new_node).await)
+    }
+
+    async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let name = &new_node.who.name;
+        let node = self.node_of(new_node).await?;
+        let is_new = node.as_ref().is_none_or(|node| self.is_being_made(node));
+        if !node.is_some_and(|node| is_ready(&node)) {
+            self.start_kubelet(new_node).await?;
+        }
+        self.appears(new_node).await?;
+        // Before it is ready and gets pods that aren't meant for it. What is in service stays there.
+        if is_new {
+            self.cordon(name).await?;
+        }
+        if is_new && self.provisioner == NodeProvisioner::Kubeadm {
+            self.restore_settings(new_node).await?;
+        }
+        new_node.remote.script(&format!("rm -f {PROVEN}")).await?;
+        new_node.marks.put_on(&self.kube, name).await?;
+        // Without it kubeadm doesn't upgrade the node, whoever has made it.
+        if let Some(socket) = &self.socket {
+            self.kube.set_annotation(name, SOCKET, socket).await?;
+        }
+        Ok(())
+    }
+
+    /// Its kubelet gets into the cluster.
+    async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        match &self.provisioner {
+            NodeProvisioner::Kubeadm => {
+                self.join_by_kubeadm(new_node).await?;
+                // kubeadm starts the kubelet alone.
+                let others = self.peer.services.iter().filter(|name| *name != "kubelet");
+                self.start_services(new_node, others.collect()).await?;
+            }
+            // A step file of the operator's finds everything as ours does.
+            NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
+                self.certify(new_node).await?;
+                self.start_services(new_node, self.peer.services.iter().collect())
+                    .await?;
+            }
+            NodeProvisioner::Kubespray(kubespray) => {
+                let cx = &self
+                    .cx
+                    .with_site(kubespray::with_host_last(&self.cx.site, &new_node.host)?);
+                let playbook = match self.plane {
+                    true => kubespray::PLANES,
+                    false => kubespray::WORKERS,
+                };
+                // It would make all etcd certificates again, with a script that only a run without --limit installs.
+                let all = || vars([("force_etcd_cert_refresh", json!(false))]);
+                kubespray.run(kubespray::FACTS, None, all(), cx).await?;
+                let host = Some(new_node.host.as_str());
+                kubespray.run(playbook, host, all(), cx).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn start_services(
+        &self,
+        new_node: &NewNode,
+        services: Vec<&String>,
+    ) -> Result<(), StepFailure> {
+        if services.is_empty() {
+            return Ok(());
+        }
+        let services = [("node_services", json!(services))];
+        self.run_part(new_node, "start", services).await
+    }
+
+    async fn appears(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let (name, limit) = (&new_node.who.name, APPEAR.min(self.patience));
+        let look = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
+        let late = |_| {
+            StepFailure::new(format!(
+                "the kubelet on {name} was started, but has not registered after {} s",
+                limit.as_secs()
+            ))
+            .hint(format!(
+                "check its log: kopsrun exec {} -b -m command -a 'journalctl -u kubelet -n 50'",
+                new_node.host
+            ))
+        };
+        let waited = self
+            .cx
+            .wait()
+            .until(&format!("{name} to register"), (PAUSE, limit), look, late)
+            .await;
+        if waited.is_err()
+            && !self.cx.stop.is_cancelled()
+            && let Ok(complaint) = new_node.remote.script(COMPLAINT).await
+            && !complaint.is_empty()
+        {
+            return waited.map_err(|late| late.hint(format!("last kubelet error: {complaint}")));
+        }
+        waited
+    }
+
+    /// A certificate for the kubelet, whose key is made on the machine and stays there.
+    async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let (remote, name) = (&new_node.remote, &new_node.who.name);
+        let dir = "/var/lib/kubelet/pki";
+        let script = format!(
+            "set -e; umask 077; mkdir -p -m 755 {dir}; cd {dir}\n\
+             [ -s kopsrun.key ] || {{ openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out kopsrun.key.new 2>/dev/null; mv kopsrun.key.new kopsrun.key; }}\n\
+             openssl req -new -key kopsrun.key -subj {}",
+            quote(&format!("/O=system:nodes/CN=system:node:{name}"))
+        );
+        let request = remote.script(&script).await?;
+        let signed = self.kube.sign_kubelet(name, &request).await?;
+        remote
+            .write(
+                &format!("{dir}/kopsrun.crt"),
+                signed.as_bytes(),
+                PRIVATE,
+                false,
+            )
+            .await?;
+        // One file under a name with its time, and a link: so the kubelet finds and renews it.
+        let script = format!(
+            "set -e; umask 077; cd {dir}; f=kubelet-client-$(date -u +%Y-%m-%d-%H-%M-%S).pem\n\
+             cat kopsrun.crt kopsrun.key >\"$f\"; ln -sfn \"$f\" {}; rm kopsrun.crt kopsrun.key",
+            kubeconfig::CERTIFICATE
+                .rsplit('/')
+                .next()
+                .unwrap_or_default()
+        );
+        remote.script(&script).await?;
+        let credentials = ["client-certificate", "client-key"]
+            .map(|key| format!("{key}: {}", kubeconfig::CERTIFICATE));
+        let text = self.cluster(new_node)?.kubeconfig("kubelet", &credentials);
+        remote
+            .write(&self.peer.kubeconfig_path, text.as_bytes(), PRIVATE, false)
+            .await?;
+        Ok(())
+    }
+
+    async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let mut cluster = self.cluster(new_node)?;
+        // The API server of a new control-plane node needs this kubelet.
+        if self.plane || is_local(&cluster.server) {
+            cluster.server = self.any_server()?;
+        }
+        let token = self
+            .kube
+            .create_bootstrap_token(&new_node.who.name, INVITED)
+            .await?;
+        let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
+        // From 1.34 on, kubeadm notes the socket in a file.
+        let instance = self
+            .peer
+            .files
+            .get(KUBEADM_INSTANCE_CONFIG)
+            .map(|file| String::from_utf8_lossy(file.bytes.expose()));
+        let socket = instance.and_then(|text| kubeconfig::value(&text, "containerRuntimeEndpoint"));
+        let told = kubeconfig::join_configuration(
+            &self.version,
+            &new_node.who.name,
+            [new_node.who.address.as_str(), &new_node.who.second_address]
+                .join(",")
+                .trim_end_matches(','),
+            socket.as_deref().or(self.socket.as_deref()),
+            JOIN_ACCESS,
+        );
+        let remote = &new_node.remote;
+        remote
+            .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
+            .await?;
+        remote.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
+        self.run_part(
+            new_node,
+            "join",
+            [
+                ("kubeadm_config", json!(JOIN)),
+                ("node_is_control_plane", json!(self.plane)),
+            ],
+        )
+        .await
+    }
+
+    /// kubeadm writes the kubelet's settings from a ConfigMap, which doesn't know what was changed on the nodes.
+    async fn restore_settings(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let written =
+            host_files::files(&new_node.remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
+        let names = HostSubstitution {
+            from: new_node.who.clone(),
+            to: new_node.who.clone(),
+        };
+        let mut files = new_node.plan.files.clone();
+        files.retain(|file| written.contains_key(file.path()) || file.path().ends_with("/ca.crt"));
+        let is_changed = files
+            .iter()
+            .any(|file| match (file, written.get(file.path())) {
+                (NodeFile::File { content, .. }, Some(now)) => {
+                    compare_contents([content.expose(), now.bytes.expose()], &names).is_some()
+                }
+                _ => false,
+            });
+        self.place_files(new_node, &files).await?;
+        if is_changed {
+            new_node
+                .remote
+                .control_unit("restart", KUBELET_UNIT)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// What lets machines in doesn't outlive its use, whatever came of it, and whichever run made it.
+    async fn remove_token(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        if self.provisioner != NodeProvisioner::Kubeadm {
+            return Ok(());
+        }
+        let revoked = self.kube.revoke_bootstrap_token(&new_node.who.name).await;
+        new_node
+            .remote
+            .script(&format!("rm -f {JOIN} {JOIN_ACCESS}"))
+            .await?;
+        Ok(revoked?)
+    }
+}

@@ -1,0 +1,81 @@
+//! The operator's checkout of kubespray (`kubespray_dir`), unmodified, run by our engine.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure, tagged_playbook};
+use indexmap::IndexMap;
+use kopsrun_language::value::Value;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Its playbooks, in the places where versions keep them, the newer first.
+pub(crate) const FACTS: &[&str] = &["playbooks/facts.yml", "facts.yml"];
+pub(crate) const WORKERS: &[&str] = &["playbooks/scale.yml", "scale.yml"];
+pub(crate) const PLANES: &[&str] = &["playbooks/cluster.yml", "cluster.yml"];
+pub(crate) const UPGRADE: &[&str] = &["playbooks/upgrade_cluster.yml", "upgrade-cluster.yml"];
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KubesprayCheckout(PathBuf);
+
+impl KubesprayCheckout {
+    /// The checkout that the inventory names for this host.
+    pub(crate) fn for_host(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
+        let dir = PathBuf::from((site.variable)(host, "kubespray_dir").unwrap_or_default());
+        match dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
+            true => Ok(Self(dir)),
+            false => Err(StepFailure::new(format!(
+                "{host}: kubespray_dir '{}' is not a kubespray checkout",
+                dir.display()
+            ))
+            .hint("set it to the absolute path of a checkout on the controller")),
+        }
+    }
+
+    /// Run the playbook on `hosts` (none: on all of them), as its own documentation says. One that this version hasn't is skipped.
+    pub(crate) async fn run(
+        &self,
+        names: &[&str],
+        hosts: Option<&str>,
+        vars: IndexMap<String, Value>,
+        cx: &RunContext,
+    ) -> Result<(), StepFailure> {
+        let Some(file) = playbook(&self.0, names) else {
+            return Ok(());
+        };
+        let told = hosts.unwrap_or("all");
+        let mut request = tagged_playbook::request(&cx.site, file, told, vars);
+        request.limit = hosts.map(str::to_owned);
+        // What its ansible.cfg says.
+        request.roles_path.insert(0, self.0.join("roles"));
+        request.library.insert(0, self.0.join("library"));
+        request.escalate.enabled = true;
+        let unreached = tagged_playbook::UnreachedDelegate::AsThePlaySays;
+        tagged_playbook::play(&cx.site, &cx.run, &request, told, "kubespray", unreached).await
+    }
+}
+
+/// kubespray takes the first host of a group for the one that has the cluster's keys. On an empty one it makes new CAs, and so
+/// destroys the cluster. Its docs/operations/nodes.md asks for this change by hand.
+pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSite, StepFailure> {
+    let mut inventory = (*site.request.inventory).clone();
+    // Without this variable, a member is named after its place in the group.
+    for (place, member) in (1..).zip(inventory.group_hosts("etcd").unwrap_or_default()) {
+        if (site.variable)(&member, "etcd_member_name").is_none() {
+            let name = tagged_playbook::vars([("etcd_member_name", format!("etcd{place}").into())]);
+            inventory
+                .add_host(&member, name)
+                .map_err(|why| StepFailure::new(why.to_string()))?;
+        }
+    }
+    for group in crate::engine::groups::PLANES.into_iter().chain(["etcd"]) {
+        inventory.move_to_end(group, host);
+    }
+    let mut site = site.clone();
+    site.request.inventory = Arc::new(inventory);
+    Ok(site)
+}
+
+fn playbook(dir: &Path, names: &[&str]) -> Option<PathBuf> {
+    // Our own path, or the operator's.
+    let mut files = names.iter().map(|name| dir.join(name));
+    files.find(|file| file.is_file())
+}

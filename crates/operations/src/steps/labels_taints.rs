@@ -1,0 +1,223 @@
+//! What people have put on a node, and what a new one in its place gets again.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::node::parse_labels;
+use crate::steps::maintenance_cordon;
+use crate::steps::taints::retaint;
+use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, taints};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Labels that each kubelet sets by itself, and taints that controllers set and take away.
+const OWN_LABELS: &[&str] = &[
+    "kubernetes.io/hostname",
+    "kubernetes.io/os",
+    "kubernetes.io/arch",
+    "beta.kubernetes.io/",
+];
+const OWN_TAINTS: &[&str] = &[
+    "node.kubernetes.io/",
+    "node.cloudprovider.kubernetes.io/",
+    "node.cilium.io/",
+    "ToBeDeletedByClusterAutoscaler",
+    "DeletionCandidateOfClusterAutoscaler",
+];
+/// Labels that say what a node is for.
+const ROLE: &str = "node-role.kubernetes.io/";
+/// The role of the control plane, and its name before Kubernetes 1.24.
+const PLANE: [&str; 2] = [
+    "node-role.kubernetes.io/control-plane",
+    "node-role.kubernetes.io/master",
+];
+/// What installers call the role of any worker.
+const WORKER: [&str; 2] = ["worker", "node"];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeMarks {
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) taints: Vec<NodeTaint>,
+}
+
+pub(crate) fn is_temporary(taint: &NodeTaint) -> bool {
+    OWN_TAINTS.iter().any(|own| taint.key.starts_with(own))
+}
+
+pub(crate) fn is_plane_taint(taint: &NodeTaint) -> bool {
+    PLANE.contains(&taint.key.as_str()) && taint.effect == "NoSchedule"
+}
+
+impl NodeMarks {
+    pub(crate) fn from_node(node: &Node) -> Self {
+        let labels = node.metadata.labels.iter().flatten();
+        let own = |(key, value): (&str, &str)| {
+            OWN_LABELS.iter().any(|own| key.starts_with(own))
+                || maintenance_cordon::is_maintenance_label((key, value))
+        };
+        let mut taints = taints(node);
+        taints.retain(|taint| !is_temporary(taint));
+        Self {
+            labels: labels
+                .filter(|(key, value)| !own((key, value)))
+                .map(|(key, value)| (key.clone(), value.clone()))
+                .collect(),
+            taints,
+        }
+    }
+
+    /// What a new node of the same kind gets: the role, and what keeps pods off a control plane. A special role, such as `ingress`, is
+    /// for the inventory to give.
+    pub(crate) fn role_of(node: &Node) -> Self {
+        let mut marks = Self::from_node(node);
+        let is_general = |key: &str| {
+            PLANE.contains(&key)
+                || key
+                    .strip_prefix(ROLE)
+                    .is_some_and(|role| WORKER.contains(&role))
+        };
+        marks.labels.retain(|key, _| is_general(key));
+        marks
+            .taints
+            .retain(|taint| PLANE.contains(&taint.key.as_str()));
+        marks
+    }
+
+    /// The same for a node that is of the control plane or not, and that works or not: its own groups say that, not those of the
+    /// node that it is made after.
+    pub(crate) fn for_role(mut self, plane: bool, works: bool, peer_works: bool) -> Self {
+        let is_of_plane = |key: &str| PLANE.contains(&key);
+        if !plane {
+            self.labels.retain(|key, _| !is_of_plane(key));
+        }
+        if !plane || works {
+            self.taints.retain(|taint| !is_of_plane(&taint.key));
+        } else if peer_works && !self.taints.iter().any(|taint| is_of_plane(&taint.key)) {
+            // As kubespray does it: what isn't in kube_node takes no pods.
+            self.taints.push(NodeTaint {
+                key: PLANE[0].to_owned(),
+                value: String::new(),
+                effect: "NoSchedule".to_owned(),
+            });
+        }
+        self
+    }
+
+    /// With those that the inventory gives the host, as kubespray's do: `node_labels`, `node_taints`.
+    pub(crate) fn with_inventory(
+        mut self,
+        site: &ClusterSite,
+        host: &str,
+    ) -> Result<Self, StepFailure> {
+        let told = |name| (site.value)(host, name);
+        if let Some(serde_json::Value::Object(labels)) = told("node_labels")? {
+            for (key, value) in labels {
+                let value = value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned);
+                self.labels.insert(key, value);
+            }
+        }
+        if let Some(serde_json::Value::Array(more)) = told("node_taints")? {
+            let more = more
+                .iter()
+                .filter_map(|taint| taint.as_str().map(str::to_owned));
+            self.taints = parse_labels::taints(&self.taints, &more.collect::<Vec<_>>())?;
+        }
+        let taints = self.taints.iter().map(|taint| (&taint.key, &taint.value));
+        let mut all = self.labels.iter().chain(taints);
+        if let Some((key, value)) = all.find(|(key, value)| !parse_labels::is_valid(key, value)) {
+            return Err(StepFailure::new(format!("{host}: '{key}={value}' in `node_labels` or `node_taints` is not valid"))
+                .hint("a name or value has at most 63 letters, digits, '-', '_' and '.', and begins and ends with a letter or digit")
+                .hint("a name may have a prefix such as example.org/"));
+        }
+        Ok(self)
+    }
+
+    /// What the node lacks of them; none: nothing.
+    fn missing_on(&self, node: &Node) -> Option<Self> {
+        let there = Self::from_node(node);
+        let mut lacks = self.clone();
+        lacks
+            .labels
+            .retain(|key, value| there.labels.get(key) != Some(value));
+        // The inventory may list a taint that a controller removes.
+        let is_missing = |taint: &NodeTaint| !is_temporary(taint) && !there.taints.contains(taint);
+        lacks.taints.retain(is_missing);
+        (!lacks.labels.is_empty() || !lacks.taints.is_empty()).then_some(lacks)
+    }
+
+    pub(crate) fn are_on(&self, node: &Node) -> bool {
+        self.missing_on(node).is_none()
+    }
+
+    pub(crate) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
+        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+        let node = kube.node(name).await?.ok_or_else(gone)?;
+        let Some(lacks) = self.missing_on(&node) else {
+            return Ok(());
+        };
+        // Taints first: nothing is to be scheduled there meanwhile.
+        if !lacks.taints.is_empty() {
+            let change = |now: &[NodeTaint]| {
+                let same =
+                    |a: &NodeTaint, b: &NodeTaint| (&a.key, &a.effect) == (&b.key, &b.effect);
+                let stays = |old: &&NodeTaint| !lacks.taints.iter().any(|new| same(new, old));
+                let mut all: Vec<NodeTaint> = now.iter().filter(stays).cloned().collect();
+                all.extend(lacks.taints.iter().cloned());
+                Ok(all)
+            };
+            retaint(kube, name, change).await?;
+        }
+        let labels = lacks
+            .labels
+            .into_iter()
+            .map(|(key, value)| (key, Some(value)));
+        Ok(kube.label(name, &labels.collect()).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_what_people_put_there_comes_back() {
+        let node: Node = serde_json::from_value(json!({
+            "metadata": { "name": "a", "labels": {
+                "kubernetes.io/hostname": "a", "disk": "ssd", "node-role.kubernetes.io/ingress": "", "node-role.kubernetes.io/control-plane": "",
+                "node.kubernetes.io/exclude-from-external-load-balancers": "kopsrun",
+            } },
+            "spec": { "taints": [
+                { "key": "node.kubernetes.io/unreachable", "effect": "NoExecute" },
+                { "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" },
+                { "key": "node.cloudprovider.kubernetes.io/shutdown", "effect": "NoSchedule" },
+                { "key": "gpu", "value": "1", "effect": "NoSchedule" },
+                { "key": "node-role.kubernetes.io/ingress", "value": "1", "effect": "NoSchedule" },
+            ] },
+        }))
+        .expect("a node");
+        let marks = NodeMarks::from_node(&node);
+        assert_eq!(marks.labels.len(), 3);
+        assert_eq!(marks.taints.len(), 3);
+        assert!(marks.are_on(&node));
+        let listed = NodeMarks {
+            taints: taints(&node),
+            ..NodeMarks::default()
+        };
+        assert!(listed.are_on(&node));
+        let role = NodeMarks::role_of(&node);
+        assert_eq!((role.labels.len(), role.taints.len()), (1, 1));
+        // A first worker, and a control plane that works too.
+        assert_eq!(
+            role.clone().for_role(false, true, false),
+            NodeMarks::default()
+        );
+        let both = role.clone().for_role(true, true, false);
+        assert_eq!((both.labels.len(), both.taints.len()), (1, 0));
+        assert_eq!(both.for_role(true, false, true), role);
+        let bare: Node =
+            serde_json::from_value(json!({ "metadata": { "name": "b" } })).expect("a node");
+        assert!(!role.are_on(&bare) && NodeMarks::default().are_on(&bare));
+    }
+}

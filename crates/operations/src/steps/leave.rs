@@ -1,0 +1,89 @@
+//! Stops Kubernetes on a machine: for a removal, and to undo a join.
+
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::machine::read_machine;
+use futures::future::try_join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::{ComponentKind, ProcessSelector, ProcessSignal};
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+pub(crate) const STEP_FILE: &str = "remove-node.yml";
+/// Kubernetes' default `terminationGracePeriodSeconds`.
+const GRACE: Duration = Duration::from_secs(30);
+/// Pause and limit of a wait for processes.
+const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(60));
+
+/// Stops these static pods, and then these services. A kubelet that is stopped too early would leave its pods running.
+pub(crate) async fn stop_components(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    pods: &[&str],
+    services: &[&str],
+) -> Result<(), StepFailure> {
+    let file = cx.step_file(STEP_FILE);
+    let vars = vars([
+        ("node_leaves", json!(services)),
+        ("node_leaves_pods", json!(pods)),
+    ]);
+    if !pods.is_empty() {
+        file.run(&remote.name, "stop-pods", vars.clone()).await?;
+        wait_for_exit(cx, remote, || list_static_pods(remote, pods)).await?;
+    }
+    file.run(&remote.name, "stop", vars).await
+}
+
+/// The processes of these static pods, whose manifests are gone. Without a kubelet none would end, so none is waited for.
+async fn list_static_pods(remote: &RemoteHost, pods: &[&str]) -> Result<Vec<u32>, StepFailure> {
+    let machine = read_machine(remote).await?;
+    let kinds = ComponentKind::ALL.into_iter();
+    let kinds = kinds.filter(|kind| machine.is_kubelet_running() && pods.contains(&kind.program()));
+    let processes = kinds.flat_map(|kind| machine.system_pod_processes(kind));
+    Ok(processes
+        .filter(|one| machine.unsupervised.contains(one))
+        .map(|one| one.pid)
+        .collect())
+}
+
+/// Ends all pods. A stopped kubelet leaves their containers running.
+pub(crate) async fn end_pods(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
+    let select = |signal| {
+        remote.select_processes(ProcessSelector::ControlGroup("kubepods".to_owned()), signal)
+    };
+    select(Some(ProcessSignal::Term)).await?;
+    let list = || async { Ok(select(None).await?.iter().map(|one| one.pid).collect()) };
+    wait_for_exit(cx, remote, list).await
+}
+
+/// Kills them after the grace period. A kubelet that has not reached an API server since its start doesn't (see the role `etcd_service`).
+async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    list: impl Fn() -> F,
+) -> Result<(), StepFailure> {
+    let began = Instant::now();
+    let have_ended = || async {
+        let is_late = began.elapsed() > GRACE;
+        let pids = list().await?;
+        if is_late {
+            try_join_all(
+                pids.iter()
+                    .map(|pid| remote.signal_process(*pid, ProcessSignal::Kill)),
+            )
+            .await?;
+        }
+        Ok(pids
+            .first()
+            .map_or(Ok(()), |pid| Err(format!("process {pid}"))))
+    };
+    let late = |process| {
+        StepFailure::new(format!("{}: {process} of a pod is still running after SIGKILL", remote.name))
+            .hint("it may wait for a disk or a network mount: reboot the machine, then run this command again")
+    };
+    // This is also how a join is undone, so Ctrl-C doesn't end the wait.
+    cx.wait()
+        .uninterruptible()
+        .until("the pods to end", ENDING, have_ended, late)
+        .await
+}

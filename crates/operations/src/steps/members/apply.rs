@@ -1,0 +1,178 @@
+//! Carrying out a change that the rules allow.
+
+use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
+use super::{CheckedChange, MemberChange, remove_by_id};
+use crate::engine::StepFailure;
+use crate::facts::etcd::corruption::outliers;
+use crate::facts::etcd::status;
+use crate::steps::members;
+use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::EtcdCluster;
+use kopsrun_journal::EventSink;
+use std::time::Duration;
+
+/// How long the members may take to be well again after one was busy.
+const SETTLE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(500);
+/// Alarms of space are taken back only when the databases are smaller than this part of their quota.
+const ROOM: f64 = 0.9;
+
+impl CheckedChange {
+    /// The question may have waited for a long time, so the rules are asked again.
+    pub(super) async fn run(&self) -> Result<String, StepFailure> {
+        let view = self.etcd.cluster_view().await?;
+        check_rules(&view, &self.member_change)?;
+        let result = self.apply_change(&view).await?;
+        self.result.get_or_init(|| result);
+        Ok(String::new())
+    }
+
+    async fn apply_change(&self, view: &ClusterView) -> Result<String, StepFailure> {
+        let etcd = &self.etcd;
+        match &self.member_change {
+            MemberChange::Add(url) => {
+                let id = etcd.add_learner(std::slice::from_ref(url)).await?;
+                Ok(format!(
+                    "added {url} as learner {id:x}; start it with ETCD_INITIAL_CLUSTER_STATE=existing, then: kopsrun etcd promote {id:x}"
+                ))
+            }
+            MemberChange::Remove(name) => {
+                let seen = find_member(view, name)?;
+                remove_by_id(etcd, view, seen.member.id).await?;
+                Ok(format!("{} is removed", describe_member(&seen.member)))
+            }
+            MemberChange::Promote(name) => {
+                let member = &find_member(view, name)?.member;
+                etcd.promote(member.id).await?;
+                Ok(format!("{} is a voter", describe_member(member)))
+            }
+            MemberChange::MoveLeader(name) => {
+                let member = &find_member(view, name)?.member;
+                etcd.move_leader(member.id).await?;
+                Ok(format!("{} is now the leader", describe_member(member)))
+            }
+            MemberChange::Defragment { member, free } => {
+                self.rewrite(view, member.as_deref(), *free).await
+            }
+            MemberChange::Compact { keep } => {
+                let to = compact_to(view, *keep);
+                etcd.compact(to).await?;
+                Ok(format!("compacted the history before revision {to}"))
+            }
+            MemberChange::Reclaim {} => {
+                etcd.compact(compact_to(view, 0)).await?;
+                self.rewrite(view, None, 0).await?;
+                self.take_back(view, false).await
+            }
+            MemberChange::RemoveCorrupt(ids) => remove_outliers(etcd, view, ids).await,
+            MemberChange::Disarm { corrupt } => self.take_back(view, *corrupt).await,
+        }
+    }
+
+    /// One after the other, each only when all are well.
+    async fn rewrite(
+        &self,
+        view: &ClusterView,
+        member: Option<&str>,
+        free: u8,
+    ) -> Result<String, StepFailure> {
+        let chosen = defragment(view, member, free)?;
+        for seen in &chosen {
+            self.wait_until_healthy().await?;
+            self.etcd.defragment(&seen.member).await?;
+            let now = self.etcd.member_health(seen.member.clone()).await;
+            self.cx.inform(
+                None,
+                format!("{}: {} → {}", seen.member.label(), sizes(seen), sizes(&now)),
+            );
+        }
+        self.wait_until_healthy().await?;
+        Ok(match chosen.len() {
+            0 => "no database has that much free space".to_owned(),
+            count => format!("{count} databases defragmented"),
+        })
+    }
+
+    async fn wait_until_healthy(&self) -> Result<(), StepFailure> {
+        let probe = async || {
+            let view = self.etcd.cluster_view().await?;
+            let unhealthy = view.members.iter().find(|seen| !seen.healthy());
+            Ok(unhealthy.map_or(Ok(()), |seen| {
+                Err(format!("{} is still unhealthy", seen.member.label()))
+            }))
+        };
+        let on_timeout = |why| {
+            StepFailure::new(format!(
+                "{why} after {} s, so no more members are defragmented",
+                SETTLE.as_secs()
+            ))
+        };
+        self.cx
+            .wait()
+            .until("all etcd members", (PAUSE, SETTLE), probe, on_timeout)
+            .await
+    }
+
+    async fn take_back(&self, view: &ClusterView, corrupt: bool) -> Result<String, StepFailure> {
+        if view.has_alarm("NOSPACE") {
+            self.has_room(&self.etcd.cluster_view().await?)?;
+        }
+        // An alarm outlives the member that raised it.
+        for kind in [false, true].into_iter().filter(|kind| corrupt || !kind) {
+            for id in self.etcd.alarmed_members(kind).await? {
+                self.etcd.disarm(id, kind).await?;
+            }
+        }
+        let left = self.etcd.cluster_view().await?.alarms;
+        match left.as_slice() {
+            [] => Ok("no alarm is left".to_owned()),
+            left => Err(StepFailure::new(format!(
+                "alarms still active: {}",
+                left.join(", ")
+            ))),
+        }
+    }
+
+    /// Every database is well below its quota; else the alarm comes back at once.
+    fn has_room(&self, view: &ClusterView) -> Result<(), StepFailure> {
+        let quota = status::quota(&self.etcd) as f64;
+        for seen in &view.members {
+            let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
+            if size > quota * ROOM {
+                return Err(StepFailure::new(format!(
+                    "{} uses {:.0} % of its quota, so the alarm would come back",
+                    seen.member.label(),
+                    100.0 * size / quota
+                ))
+                .hint(match self.member_change {
+                    MemberChange::Reclaim {} => {
+                        "the current data is too large: raise quota-backend-bytes on every member, then run this command again"
+                    }
+                    _ => "free space and disarm the alarm: kopsrun etcd reclaim",
+                }));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes those that the person has `agreed` to, if they still are the ones, and disarms.
+pub(crate) async fn remove_outliers(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    agreed: &[u64],
+) -> Result<String, StepFailure> {
+    if outliers(etcd, view).await? != agreed {
+        return Err(
+            StepFailure::new("the cluster has changed since the plan was made")
+                .hint("make a new plan: kopsrun recover"),
+        );
+    }
+    for id in agreed {
+        members::remove_by_id(etcd, &etcd.cluster_view().await?, *id).await?;
+    }
+    for id in etcd.alarmed_members(true).await? {
+        etcd.disarm(id, true).await?;
+    }
+    Ok("the remaining members have the same data, and there is no CORRUPT alarm".to_owned())
+}

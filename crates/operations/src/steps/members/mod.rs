@@ -1,0 +1,236 @@
+//! Single changes of a running etcd, each behind the rules that keep its quorum and its data.
+
+mod apply;
+mod rules;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::certs::etcd_member_certs;
+use crate::facts::etcd::{corruption, status};
+use crate::facts::urls::host_and_port;
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
+use rules::{check_rules, describe_member};
+use std::sync::{Arc, OnceLock};
+
+/// A change of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum MemberChange {
+    /// Add a learner with this peer URL.
+    Add(String),
+    Remove(String),
+    Promote(String),
+    MoveLeader(String),
+    /// Rewrite databases of which at least so many percent are free; of one member or of all, the leader last.
+    Defragment {
+        member: Option<String>,
+        free: u8,
+    },
+    /// Forget the history but for the last so many revisions.
+    Compact {
+        keep: i64,
+    },
+    /// The way out of NOSPACE: forget all history, rewrite every database, take the alarm back.
+    Reclaim {},
+    /// Remove these members, whose data differ from the majority's, and disarm a CORRUPT alarm.
+    RemoveCorrupt(Vec<u64>),
+    /// Take alarms back whose cause is gone.
+    Disarm {
+        corrupt: bool,
+    },
+}
+
+/// A change that every rule allows.
+pub(crate) struct CheckedChange {
+    cx: RunContext,
+    etcd: Arc<EtcdCluster>,
+    member_change: MemberChange,
+    /// What it means, for the operator.
+    notes: Vec<String>,
+    /// What came of it.
+    result: OnceLock<String>,
+}
+
+impl MemberChange {
+    fn title(&self) -> String {
+        match self {
+            Self::Add(url) => format!("Add a learner at {url}"),
+            Self::Remove(member) => format!("Remove the etcd member {member}"),
+            Self::Promote(member) => format!("Promote {member} to a voter"),
+            Self::MoveLeader(member) => format!("Make {member} the etcd leader"),
+            Self::Defragment { .. } => "Defragment etcd".to_owned(),
+            Self::Compact { .. } => "Compact etcd's history".to_owned(),
+            Self::Reclaim {} => "Reclaim space in etcd".to_owned(),
+            Self::RemoveCorrupt(_) => "Remove the members whose data differs".to_owned(),
+            Self::Disarm { .. } => "Disarm etcd's alarms".to_owned(),
+        }
+    }
+
+    fn leads_out_of_alarm(&self) -> bool {
+        !matches!(self, Self::Add(_) | Self::Promote(_) | Self::MoveLeader(_))
+    }
+}
+
+impl Operation for MemberChange {
+    type Facts = Arc<CheckedChange>;
+
+    /// A name may mean another member later.
+    const CAN_RESUME: bool = false;
+    const CHANGES_HOSTS: bool = false;
+
+    fn command(&self) -> &'static str {
+        match self {
+            Self::Add(_) => "etcd add",
+            Self::Remove(_) | Self::RemoveCorrupt(_) => "etcd remove",
+            Self::Promote(_) => "etcd promote",
+            Self::MoveLeader(_) => "etcd move-leader",
+            Self::Defragment { .. } => "etcd defrag",
+            Self::Compact { .. } => "etcd compact",
+            Self::Reclaim {} => "etcd reclaim",
+            Self::Disarm { .. } => "etcd disarm",
+        }
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (etcd, closed) = status::open(&cx.site).await?;
+        status::warn_of_closed_hosts(&closed, cx);
+        let view = status::after_election(&etcd).await?;
+        if matches!(
+            self,
+            MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
+        ) {
+            status::require_no_split(&etcd).await?;
+        }
+        let notes = check_rules(&view, self)?;
+        let changes_copies = match self {
+            MemberChange::Add(_) | MemberChange::Promote(_) => true,
+            MemberChange::Remove(name) => rules::find_member(&view, name)?.healthy(),
+            _ => false,
+        };
+        if changes_copies {
+            corruption::require_equal_data(&etcd, &view).await?;
+        }
+        if notes.is_empty() {
+            return Err(OperationReport::done("nothing to do").into());
+        }
+        let etcd = Arc::new(etcd);
+        match cx.lock_etcd(&etcd).await {
+            // Under an alarm etcd takes no key.
+            Err(OperationStop::Refused(_))
+                if !view.alarms.is_empty() && self.leads_out_of_alarm() => {}
+            locked => drop(locked?),
+        }
+        Ok(Arc::new(CheckedChange {
+            cx: cx.clone(),
+            etcd,
+            member_change: self.clone(),
+            notes,
+            result: OnceLock::new(),
+        }))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let step = StepDefinition::once("change-etcd", CheckedChange::run)
+            .title(self.title())
+            .sentence("check the quorum rules again, then make the change");
+        let part = PlanPart::new(facts.notes.clone(), vec![step.bind_context(facts)]);
+        Ok(OperationPlan::new(self.title(), part))
+    }
+
+    async fn report(
+        &self,
+        _: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        Ok(match ended.failure {
+            None => OperationReport::done(facts.result.get().cloned().unwrap_or_default()),
+            Some((_, why)) => OperationReport::failed(why),
+        })
+    }
+}
+
+/// The member that lives on this host: by the host's addresses, or the name that it may have.
+pub fn of_host<'a>(
+    site: &ClusterSite,
+    view: &'a ClusterView,
+    host: &str,
+) -> Option<&'a ObservedMember> {
+    let addresses = etcd_member_certs::addresses(site, host);
+    let name = (site.variable)(host, "etcd_member_name");
+    let lives_there = |seen: &&ObservedMember| {
+        let mut urls = seen.member.peer_urls.iter();
+        urls.any(|url| host_and_port(url).is_some_and(|(at, _)| addresses.contains(at.as_str())))
+    };
+    let named = |seen: &&ObservedMember| seen.member.name == name.as_deref().unwrap_or(host);
+    let mut members = view.members.iter();
+    members
+        .find(lives_there)
+        .or_else(|| view.members.iter().find(named))
+}
+
+/// Whether the member with this id may leave now; what that means, in sentences.
+pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, StepFailure> {
+    check_rules(view, &MemberChange::Remove(format!("{id:x}")))
+}
+
+/// Before a member stops for a while: a leader that hands over costs no election.
+pub(crate) async fn move_leader_away(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    id: u64,
+) -> Result<(), StepFailure> {
+    if view.leader == Some(id)
+        && let Ok(heir) = best_successor(view, id)
+    {
+        etcd.move_leader(heir.id).await?;
+    }
+    Ok(())
+}
+
+/// The leadership goes first.
+pub(crate) async fn remove_by_id(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    id: u64,
+) -> Result<(), StepFailure> {
+    if view.leader == Some(id) {
+        let heir = best_successor(view, id)?;
+        etcd.move_leader(heir.id).await?;
+    }
+    Ok(etcd.remove(id).await?)
+}
+
+/// The healthy voter that has applied most.
+fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
+    view.members
+        .iter()
+        .filter(|s| s.healthy() && !s.member.learner && s.member.id != leaving)
+        .max_by_key(|s| s.status.as_ref().map(|s| s.applied_index))
+        .map(|s| &s.member)
+        .ok_or_else(|| StepFailure::new("no other healthy voter can become the leader"))
+}
+
+/// Whether all members have the same keys and history, by etcd's own hash at one revision.
+pub async fn compare_hashes(site: &ClusterSite) -> Result<(i64, bool, Vec<String>), StepFailure> {
+    let (etcd, _) = status::open(site).await?;
+    let view = etcd.cluster_view().await?;
+    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
+        return Err(StepFailure::new(format!(
+            "{} is unhealthy, so its hash can't be compared",
+            sick.member.label()
+        )));
+    }
+    let members: Vec<EtcdMember> = view.members.into_iter().map(|s| s.member).collect();
+    let (revision, same) = etcd.compare_hashes(&members).await?;
+    let mut lines = Vec::new();
+    for member in &members {
+        let hash = match etcd.hash_kv(member, revision).await {
+            Ok((hash, begin)) => format!("{hash:08x} from revision {begin}"),
+            Err(why) => why.to_string(),
+        };
+        lines.push(format!("{}: {hash}", describe_member(member)));
+    }
+    Ok((revision, same, lines))
+}

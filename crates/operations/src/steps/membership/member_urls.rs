@@ -1,0 +1,180 @@
+//! The name and the URLs of a member on a host that has no settings. What the cluster says counts before the inventory.
+
+use super::facts::MemberHost;
+use super::member_settings::address;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::urls::url_host;
+use kopsrun_cluster::EtcdMember;
+use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
+use std::net::IpAddr;
+
+/// In kubespray's order of precedence.
+const VARIABLES: [&str; 5] = [
+    "etcd_access_address",
+    "etcd_address",
+    "access_ip",
+    "ip",
+    "ansible_host",
+];
+
+/// For each of `VARIABLES`, and last for the host's name: the value, if it is an IP address.
+pub(super) type InventoryAddresses = Vec<Option<String>>;
+
+pub(super) fn inventory_addresses(site: &ClusterSite, host: &str) -> InventoryAddresses {
+    let values = VARIABLES.iter().map(|name| (site.variable)(host, name));
+    let values = values.chain([Some(host.to_owned())]);
+    values
+        .map(|value| value.filter(|value| is_ip(value)))
+        .collect()
+}
+
+fn is_ip(text: &str) -> bool {
+    text.parse::<IpAddr>().is_ok()
+}
+
+/// `db1.example.com` belongs to the hosts `db1` and `DB1.corp`.
+fn is_named_after(name: &str, host: &str) -> bool {
+    let label = |name: &str| name.split('.').next().map(str::to_lowercase);
+    !is_ip(name) && label(name) == label(host)
+}
+
+/// The successor of a member gets its URLs. A further member gets URLs of the form that those of `peers` have. Pure.
+pub(super) fn choose_urls(
+    (host, addresses, name): (&str, &InventoryAddresses, Option<String>),
+    members: &[EtcdMember],
+    peers: &[(&str, InventoryAddresses, &EtcdSettings)],
+) -> Result<MemberHost, StepFailure> {
+    let name = name.unwrap_or_else(|| host.to_owned());
+    let pattern = peers.iter().find_map(|(peer, addresses, settings)| {
+        Some((
+            *peer,
+            addresses,
+            settings.peer_urls().first()?.clone(),
+            settings.client_urls().first()?.clone(),
+        ))
+    });
+    let (peer, of_peer, peer_url, client_url) = pattern.ok_or_else(|| {
+        StepFailure::new("no host has etcd settings with a peer URL and a client URL")
+    })?;
+    // The name or address of this host that corresponds to the one in a peer's URL.
+    let counterpart = |url: &str| {
+        let old = address(url)?;
+        if is_named_after(&old, peer) {
+            let label = host.split('.').next()?.to_lowercase();
+            return Some(
+                old.split_once('.')
+                    .map_or(label.clone(), |(_, domain)| format!("{label}.{domain}")),
+            );
+        }
+        let mut pairs = of_peer.iter().zip(addresses);
+        let same_variable =
+            pairs.find(|(value, own)| value.as_ref() == Some(&old) && own.is_some());
+        same_variable
+            .and_then(|(_, own)| own.clone())
+            .or_else(|| addresses.iter().flatten().next().cloned())
+    };
+    let expected = counterpart(&peer_url);
+    let listed = members.iter().flat_map(|member| {
+        member
+            .peer_urls
+            .iter()
+            .map(|url| (member.name.clone(), url.clone()))
+    });
+    let initial = peers
+        .iter()
+        .flat_map(|(.., settings)| settings.initial_cluster());
+    let is_own = |(member, url): &(String, String)| {
+        let at = address(url).unwrap_or_default();
+        // With the same name at another IP address, the machine has moved.
+        addresses.iter().flatten().any(|own| *own == at)
+            || is_named_after(&at, host)
+            || *member == name && (!is_ip(&at) || expected.is_none())
+    };
+    let (member, own_url) = match (listed.chain(initial).find(is_own), &expected) {
+        (Some((member, url)), _) => (if member.is_empty() { name } else { member }, url),
+        (None, Some(at)) => (name, with_host(&peer_url, at)),
+        (None, None) => {
+            return Err(
+                StepFailure::new(format!("the etcd address of {host} is unknown")).hint(format!(
+                    "set `ip` or `ansible_host` of {host} in the inventory to an IP address"
+                )),
+            );
+        }
+    };
+    let predecessor = members
+        .iter()
+        .find(|member| member.peer_urls.contains(&own_url));
+    let port = |url: &str| url.rsplit(':').next().map(str::to_owned);
+    let inherited = predecessor.and_then(|member| {
+        member
+            .client_urls
+            .iter()
+            .find(|url| port(url) == port(&client_url))
+    });
+    let at = if address(&client_url) == address(&peer_url) {
+        address(&own_url)
+    } else {
+        counterpart(&client_url)
+    };
+    Ok(MemberHost {
+        host: host.to_owned(),
+        member,
+        client_url: inherited
+            .cloned()
+            .or(at.map(|at| with_host(&client_url, &at)))
+            .unwrap_or_default(),
+        peer_url: own_url,
+    })
+}
+
+/// The same URL with another host.
+fn with_host(url: &str, host: &str) -> String {
+    let old = address(url).unwrap_or_default();
+    url.replacen(&url_host(&old), &url_host(host), 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The peer URL of n3, whose `access_ip` is 192.0.2.3 and `ip` 10.0.0.3, beside n1 at `at`.
+    fn choose(at: &str, listed: Option<&str>) -> String {
+        let mut settings = EtcdSettings::default();
+        for (name, port) in [
+            ("INITIAL_ADVERTISE_PEER_URLS", 7001),
+            ("ADVERTISE_CLIENT_URLS", 4001),
+        ] {
+            settings
+                .values
+                .insert(name.to_owned(), format!("https://{at}:{port}"));
+        }
+        let addresses = |n: u8| vec![Some(format!("192.0.2.{n}")), Some(format!("10.0.0.{n}"))];
+        let members = Vec::from_iter(listed.map(|url| EtcdMember {
+            id: 3,
+            name: "etcd3".to_owned(),
+            peer_urls: vec![url.to_owned()],
+            client_urls: Vec::new(),
+            learner: false,
+        }));
+        let chosen = choose_urls(
+            ("n3", &addresses(3), Some("etcd3".to_owned())),
+            &members,
+            &[("n1", addresses(1), &settings)],
+        );
+        chosen.expect("URLs").peer_url
+    }
+
+    #[test]
+    fn a_successor_inherits_urls_and_a_further_member_gets_their_form() {
+        for url in ["https://third.example.test:7002", "https://10.0.0.3:7002"] {
+            assert_eq!(choose("10.0.0.1", Some(url)), url);
+        }
+        assert_eq!(choose("n1.db.test", None), "https://n3.db.test:7001");
+        assert_eq!(choose("10.0.0.1", None), "https://10.0.0.3:7001");
+        assert_eq!(
+            choose("10.0.0.1", Some("https://10.0.0.99:7001")),
+            "https://10.0.0.3:7001"
+        );
+    }
+}

@@ -1,0 +1,292 @@
+//! An etcd member joins, and the member that it replaces leaves: the part of `add-node` and `replace-node` that is about etcd.
+//! `remove-node` shares the step by which a member leaves.
+//!
+//! What can fail without the cluster noticing (the machine, its certificates) is done before the first member changes.
+
+mod collect_facts;
+mod events_member;
+mod facts;
+mod issue_certificates;
+mod member_settings;
+mod member_urls;
+mod membership_context;
+mod plan;
+mod planned_member;
+#[cfg(test)]
+mod simulation;
+mod step_file;
+mod step_rules;
+mod steps;
+
+pub(crate) use plan::tolerance;
+pub(crate) use steps::remove_member;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::etcd_service::describe_other_instances;
+use crate::facts::etcd::events;
+use crate::facts::node;
+use crate::facts::recent_backup;
+use crate::steps::order::MemberParts;
+use crate::steps::update_apiservers::UpdateApiServers;
+use facts::{MembershipFacts, MembershipOrder};
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_journal::RunEnd;
+use membership_context::MembershipContext;
+use plan::describe_voters;
+use planned_member::{PlannedMember, choose_overrides, has_healthy_member};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The file of a run that says what it set out to do.
+fn intent_file(site: &ClusterSite) -> &'static str {
+    match site.etcd_cluster {
+        EtcdClusterKind::Main => "intent.json",
+        EtcdClusterKind::Events => "events-intent.json",
+    }
+}
+
+/// The change that an operation asks for.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MembershipRequest {
+    /// The host whose member is added or replaced.
+    pub(crate) node: String,
+    /// Another host, never `node` itself, that gets the new member.
+    pub(crate) with: Option<String>,
+    /// Nobody is replaced.
+    pub(crate) adds: bool,
+    pub(crate) in_place: bool,
+    pub(crate) discard_data: bool,
+    pub(crate) key_consent: crate::steps::host_key::KeyConsent,
+    /// How old a verified backup may be; none: there needn't be one.
+    pub(crate) backup_age: Option<Duration>,
+}
+
+impl MembershipRequest {
+    /// Where the new member will live.
+    fn target_host(&self) -> &str {
+        self.with.as_deref().unwrap_or(&self.node)
+    }
+}
+
+/// The change of a member, ready to be run.
+pub(crate) struct MemberFindings {
+    pub(crate) title: String,
+    pub(crate) parts: MemberParts,
+    /// None: there is no Kubernetes, or it doesn't answer. Then only the member changes.
+    pub(crate) kube: Option<KubeClient>,
+    /// The host key of the new machine is not confirmed, so only a plan is shown.
+    pub(crate) is_unconfirmed: bool,
+    /// None for the same reason.
+    context: Option<Arc<MembershipContext>>,
+    events_context: Option<Arc<MembershipContext>>,
+    next: Vec<String>,
+}
+
+/// Takes the cluster lock, reads etcd and the machines, and decides how the member changes.
+pub(crate) async fn observe(
+    cx: &RunContext,
+    options: &MembershipRequest,
+) -> Result<MemberFindings, OperationStop> {
+    let hosts = (options.node.as_str(), options.target_host());
+    let ground = collect_facts::connect(cx, hosts, &options.key_consent).await?;
+    collect_facts::majority(cx, &ground).await?;
+    let mark = cx.lock_etcd(&ground.etcd).await?;
+    let (facts, template_member, set) = collect_facts::facts(cx, &ground).await?;
+    let mut overrides = choose_overrides(options, &facts, &ground);
+    let machine = (*template_member.service.instance.machine).clone();
+    let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Main);
+    let for_events = match events::find_member(&instances) {
+        Some(_) => Box::pin(events_member::plan(cx, options, &ground)).await,
+        None => Ok(None),
+    };
+    let (for_events, left_out) = match for_events {
+        Ok(planned) => (planned, None),
+        Err(why) => (
+            None,
+            Some(format!("{} is left out: {}", events::NAME, why.message)),
+        ),
+    };
+    // A healthy member stays where only its node or the host's member for events is missing.
+    overrides.adds |= has_healthy_member(&facts)
+        && options.with.is_none()
+        && !options.in_place
+        && (for_events.is_some() || node::lacks_node(&cx.site, &options.node).await);
+    let mut next = Vec::from_iter(
+        left_out
+            .iter()
+            .map(|why| format!("{why}; when that is fixed, run this command again")),
+    );
+    next.extend(next_steps(options, &facts));
+    crate::facts::etcd::status::require_no_split(&ground.etcd).await?;
+    let planned = plan::plan(&facts, overrides);
+    let mut plan = planned.map_err(|why| left_out.iter().fold(why, StepFailure::hint))?;
+    plan.notes.extend(left_out);
+    let (peer_url, peer) = (&facts.home.peer_url, &template_member.host);
+    if let Some(old) = plan
+        .old
+        .as_ref()
+        .filter(|old| options.with.is_none() && !old.peer_urls.contains(peer_url))
+    {
+        plan.notes.push(format!(
+            "the peer URL changes from {} to {peer_url}",
+            old.peer_urls.join(", ")
+        ));
+    }
+    plan.notes.extend(
+        describe_other_instances(&instances)
+            .iter()
+            .map(|text| format!("on {peer}, {text}")),
+    );
+    crate::facts::etcd::corruption::require_equal_data(&ground.etcd, &facts.view).await?;
+    // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
+    if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
+        && let Some(limit) = options.backup_age
+    {
+        let set = recent_backup::require_recent_backup(&cx.site, limit).await?;
+        plan.notes
+            .push(format!("backup set {set} is recent and verified"));
+    }
+    let main = PlannedMember {
+        cx: cx.clone(),
+        ground,
+        facts,
+        plan,
+        template_member,
+        set,
+    };
+    let findings = assemble_parts(cx, options, main, for_events, mark).await?;
+    Ok(MemberFindings { next, ..findings })
+}
+
+/// `mark`: what the cluster lock holds.
+async fn assemble_parts(
+    cx: &RunContext,
+    options: &MembershipRequest,
+    main: PlannedMember,
+    for_events: Option<PlannedMember>,
+    mark: String,
+) -> Result<MemberFindings, StepFailure> {
+    let key = main.ground.new_key.as_ref().map(|key| key.plan_part());
+    let is_unconfirmed = key.is_some();
+    let mut parts = MemberParts {
+        opening: PlanPart::from_notes(main.plan.notes.clone()).followed_by(key.unwrap_or_default()),
+        is_voter: main.plan.new.as_ref().is_some_and(|new| !new.learner),
+        ..MemberParts::default()
+    };
+    let kube = node::open_if_there(&cx.site).await.unwrap_or_else(|why| {
+        parts.opening.notes.push(format!(
+            "Kubernetes doesn't answer, so its steps are skipped ({why}); when it answers again: kopsrun add-node {}",
+            options.target_host()
+        ));
+        None
+    });
+    let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
+    if kube.is_some() && (may_move || options.with.is_some() || options.adds) {
+        let servers = UpdateApiServers {
+            cx: cx.clone(),
+            etcd: Arc::clone(&main.ground.etcd),
+            events: for_events.as_ref().map(|one| Arc::clone(&one.ground.etcd)),
+            without: options.with.as_ref().map(|_| options.node.clone()),
+            with: options.with.clone(),
+        };
+        parts.api_servers = PlanPart::from_steps([servers.step()]);
+    }
+    let (context, mut events_context);
+    (parts.change, context) = main.build_steps(options, Some(mark));
+    events_context = None;
+    if let Some(planned) = for_events {
+        let (notes, part) = (
+            PlanPart::from_notes(planned.plan.notes.clone()),
+            planned.build_steps(options, None),
+        );
+        (parts.events, events_context) = (events::label_part(notes.followed_by(part.0)), part.1);
+    }
+    if context.is_none() && !cx.mode.plan_only {
+        return Err(StepFailure::new(format!(
+            "{} is not connected",
+            options.target_host()
+        )));
+    }
+    for context in context.iter().chain(&events_context) {
+        context.check_step_file().await?;
+    }
+    Ok(MemberFindings {
+        title: title(options),
+        parts,
+        kube,
+        is_unconfirmed,
+        context,
+        events_context,
+        next: Vec::new(),
+    })
+}
+
+impl MemberFindings {
+    pub(crate) async fn report(&self, cx: &RunContext, mut ended: StepsEnd) -> OperationReport {
+        let mut verified = String::new();
+        if let Some(context) = &self.context {
+            if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
+                failure.hints.push(describe_state(context).await);
+            }
+            if ended.is_done() {
+                node::forget_facts(cx, &context.home.host);
+            }
+            verified = context.verified.get().cloned().unwrap_or_default();
+        }
+        if let Some(events) = &self.events_context
+            && events.verified.get().is_some()
+        {
+            verified = format!("{verified}; {} healthy voters for events", events.voters);
+        }
+        let done = OperationReport::done(verified).hints(self.next.clone());
+        ended.into_report(cx, done, "the etcd members are unchanged")
+    }
+}
+
+/// What is left for the person when it is done.
+fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<String> {
+    let mut next = Vec::from_iter(options.with.iter().map(|new| {
+        format!(
+            "in the inventory, add {new} to the groups of {0}, then remove {0}",
+            options.node
+        )
+    }));
+    let mut versions = facts.view.members.iter().filter_map(|seen| {
+        seen.status
+            .as_ref()?
+            .version
+            .strip_prefix("3.5.")?
+            .parse::<u32>()
+            .ok()
+    });
+    if versions.any(|patch| (1..20).contains(&patch)) {
+        next.push("this etcd version stores a promoted member as a learner (etcd#19557); upgrade to 3.5.32 before 3.6: kopsrun etcd upgrade".to_owned());
+    }
+    next
+}
+
+fn title(options: &MembershipRequest) -> String {
+    let (node, home) = (&options.node, options.target_host());
+    match home == node {
+        true if options.adds => format!("Add {node} as an etcd member"),
+        true => format!("Replace the etcd member of {node}"),
+        false => format!("Replace the etcd member of {node} with one on {home}"),
+    }
+}
+
+async fn describe_state(work: &MembershipContext) -> String {
+    match work.etcd.cluster_view().await {
+        Ok(view) => {
+            let home = match work.home.find(view.members.iter().map(|s| &s.member)) {
+                None => format!("{} is not an etcd member", work.home.host),
+                Some(m) if m.learner => format!("{} is a learner", work.home.host),
+                Some(_) => format!("{} is a voter", work.home.host),
+            };
+            format!("now: {home}; {}", describe_voters(view.voters()))
+        }
+        Err(error) => format!("the current cluster state can't be read: {error}"),
+    }
+}

@@ -1,0 +1,101 @@
+//! The change of one member, from its plan to steps that can be run.
+
+use super::collect_facts::ClusterAccess;
+use super::facts::{CertificateSource, MembershipFacts};
+use super::membership_context::{MembershipContext, TemplateMember};
+use super::plan::{MembershipOverrides, MembershipPlan};
+use super::{MembershipRequest, intent_file, steps};
+use crate::engine::{PlanPart, RunContext};
+use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
+use kopsrun_backup::BackupSet;
+use kopsrun_journal::PlannedStep;
+use std::sync::Arc;
+
+pub(super) struct PlannedMember {
+    pub(super) cx: RunContext,
+    pub(super) ground: ClusterAccess,
+    pub(super) facts: MembershipFacts,
+    pub(super) plan: MembershipPlan,
+    pub(super) template_member: TemplateMember,
+    pub(super) set: Option<BackupSet>,
+}
+
+pub(super) fn choose_overrides(
+    options: &MembershipRequest,
+    facts: &MembershipFacts,
+    ground: &ClusterAccess,
+) -> MembershipOverrides {
+    // Its own data are of a member that nobody can reach any more. Other data aren't meant.
+    let has_useless_data = ground.has_moved
+        && options.with.is_none()
+        && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
+            if identity.cluster == facts.view.cluster_id);
+    MembershipOverrides {
+        in_place: options.in_place,
+        discard_data: options.discard_data || has_useless_data,
+        adds: options.adds,
+    }
+}
+
+/// On the host that was named.
+pub(super) fn has_healthy_member(facts: &MembershipFacts) -> bool {
+    let mut members = facts.view.members.iter();
+    members.any(|seen| seen.healthy() && seen.member.peer_urls.contains(&facts.node.peer_url))
+}
+
+impl PlannedMember {
+    /// What an earlier run has removed can't be asked for its address.
+    pub(super) fn may_move(&self) -> bool {
+        let old = self.plan.old.as_ref();
+        old.map_or(self.facts.earlier.is_some(), |old| {
+            !old.peer_urls.contains(&self.facts.home.peer_url)
+        })
+    }
+
+    /// No context: the new machine isn't connected, so the steps can only be shown.
+    pub(super) fn build_steps(
+        self,
+        options: &MembershipRequest,
+        mark: Option<String>,
+    ) -> (PlanPart, Option<Arc<MembershipContext>>) {
+        let (facts, plan, ground) = (self.facts, self.plan, self.ground);
+        let names = steps::StepNames {
+            node: facts.node.host.clone(),
+            home: facts.home.host.clone(),
+            address: facts.home.peer_url.clone(),
+        };
+        let planned = plan.steps.iter().map(|one| PlannedStep {
+            done: one.done,
+            tolerance: Some(one.after),
+            ..(one.step.define)(&names).planned
+        });
+        let mut part = PlanPart {
+            planned: planned.collect(),
+            ..PlanPart::default()
+        }
+        .with_intent_file(intent_file(&self.cx.site), &plan.intent(&facts));
+        let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
+            return (part, None);
+        };
+        let old_remote = ground.remotes.get(&options.node);
+        let work = Arc::new(MembershipContext {
+            cx: self.cx,
+            etcd: Arc::clone(&ground.etcd),
+            branch: plan.branch,
+            issues: matches!(facts.certificates, CertificateSource::New(_)),
+            old: plan.old.clone(),
+            voters: plan.steps.last().map_or(0, |one| one.after.voters),
+            node: facts.node,
+            home: facts.home,
+            remote,
+            old_remote: old_remote.filter(|_| options.with.is_some()).cloned(),
+            template_member: self.template_member,
+            set: self.set,
+            mark,
+            verified: std::sync::OnceLock::new(),
+        });
+        let steps = plan.steps.iter().map(|one| (one.step.define)(&names));
+        part.steps = steps.map(|step| step.bind_context(&work)).collect();
+        (part, Some(work))
+    }
+}

@@ -1,0 +1,597 @@
+//! Two operators replace the same dead member, each from a controller of his own, in a world that fails: their processes are killed or
+//! stand still, answers get lost, other members die for a while, the new machine loses its disk. The plan, the judgements, the engine and the
+//! record are the real ones; the cluster, its lock and the machine are a model; time is virtual.
+
+use super::facts::MembershipIntent;
+use super::plan::model_tests::{EtcdModel, ModelMember};
+use super::plan::{MembershipOverrides, MembershipPlan, plan};
+use super::step_rules;
+use super::steps;
+use crate::engine::{self, OperationStep, SharedStep, StepCheck, StepFailure};
+use crate::facts::etcd::inspect_machine::DataDirState;
+use futures::future::LocalBoxFuture;
+use kopsrun_cluster::ClusterView;
+use kopsrun_journal::{
+    self, EventSink, NullSink, PlannedStep, QuorumTolerance, RecordedRun, RunEnd, RunEvent, RunMeta,
+};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// How long the lock outlives a process that doesn't let go.
+const TTL: Duration = Duration::from_secs(30);
+/// For so long things go wrong; then the work must come to its end.
+const STORM: Duration = Duration::from_secs(600);
+
+struct SimulatedWorld {
+    dice: StdRng,
+    model: EtcdModel,
+    lock: Option<SimulatedLock>,
+    /// What was done to the members, and by whom.
+    history: Vec<String>,
+    /// Nothing goes wrong any more.
+    calm: bool,
+}
+
+/// The lock of the cluster.
+struct SimulatedLock {
+    run: String,
+    /// None: it is renewed.
+    ends: Option<Instant>,
+}
+
+#[derive(Clone)]
+struct SharedWorld(Arc<Mutex<SimulatedWorld>>);
+
+impl SharedWorld {
+    fn lock_world(&self) -> MutexGuard<'_, SimulatedWorld> {
+        self.0.lock().expect("nobody panicked")
+    }
+
+    /// A number below `most`.
+    fn roll(&self, most: u64) -> u64 {
+        self.lock_world().dice.random_range(0..most)
+    }
+
+    /// Some time passes, mostly little. A process that stands still for longer doesn't renew its lock meanwhile.
+    async fn wait(&self, run: &str) {
+        let (one, of) = (self.roll(200), self.roll(90));
+        if one > 0 {
+            return sleep(Duration::from_millis(one)).await;
+        }
+        self.keeps(run, Some(Instant::now() + TTL));
+        sleep(Duration::from_secs(of)).await;
+        self.keeps(run, None);
+    }
+
+    /// The lock ends then, if it is this run's; one that has ended stays so.
+    fn keeps(&self, run: &str, until: Option<Instant>) {
+        let now = Instant::now();
+        if let Some(held) = &mut self.lock_world().lock
+            && held.run == run
+            && held.ends.is_none_or(|ends| ends > now)
+        {
+            held.ends = until;
+        }
+    }
+
+    /// Takes the lock, or makes sure that it is still ours (`Leased::take` and `confirm`). `here`: the controller, whose earlier runs are dead.
+    fn lock(&self, run: &str, here: Option<&str>) -> Result<(), StepFailure> {
+        let mut world = self.lock_world();
+        match &world.lock {
+            Some(held)
+                if held.run != run
+                    && !here.is_some_and(|here| held.run.starts_with(here))
+                    && held.ends.is_none_or(|ends| ends > Instant::now()) =>
+            {
+                Err(StepFailure::new(format!("the lock is {}'s", held.run)))
+            }
+            _ => {
+                world.lock = Some(SimulatedLock {
+                    run: run.to_owned(),
+                    ends: None,
+                });
+                Ok(())
+            }
+        }
+    }
+}
+
+impl SimulatedWorld {
+    fn has_quorum(&self) -> bool {
+        self.model.facts().view.voters().has_quorum()
+    }
+
+    /// A change of the members, under the rules of etcd itself: a majority agrees, there is one learner, nobody has two members.
+    fn change(
+        &mut self,
+        who: &str,
+        action: &str,
+        plan: &MembershipPlan,
+    ) -> Result<(), StepFailure> {
+        if !self.has_quorum() {
+            return Err(StepFailure::new("etcdserver: request timed out"));
+        }
+        let peers = &self.model.peers;
+        let at_home = peers.iter().find(|peer| peer.host == 3);
+        let old = plan.old.as_ref().map(|old| old.id);
+        match action {
+            "remove-member" if !peers.iter().any(|peer| Some(peer.id) == old) => {
+                return Ok(());
+            }
+            "remove-member" => assert!(
+                !at_home.is_some_and(|peer| Some(peer.id) == old && peer.alive && !peer.learner),
+                "a healthy member is removed"
+            ),
+            "add-learner" if at_home.is_some() => {
+                return Err(StepFailure::new("Peer URLs already exists"));
+            }
+            "add-learner" if peers.iter().any(|peer| !peer.alive) => {
+                return Err(StepFailure::new("unhealthy cluster"));
+            }
+            "promote" if at_home.is_none_or(|peer| !peer.alive) => {
+                return Err(StepFailure::new(
+                    "can only promote a learner member which is in sync with leader",
+                ));
+            }
+            _ => {}
+        }
+        self.history.push(format!("{who}: {action}"));
+        self.model.carry_out(action, plan, false);
+        assert!(self.has_quorum(), "the quorum is lost by a change");
+        Ok(())
+    }
+
+    /// Another member dies, or comes back; or the machine of the new one loses its power, or its disk.
+    fn trouble(&mut self) {
+        let one = self.dice.random_range(0..8);
+        if one < 2 {
+            return self.power();
+        }
+        let others = self.model.peers.iter_mut().filter(|peer| peer.host != 3);
+        let mut others: Vec<&mut ModelMember> = others.collect();
+        if one == 2 {
+            (self.model.running, self.model.data) = (false, DataDirState::None);
+            self.model.certified = false;
+            let new = self.model.peers.iter_mut().find(|peer| peer.host == 3);
+            if let Some(new) = new {
+                new.alive = false;
+            }
+            self.history.push("the disk is lost".to_owned());
+        } else if let Some(dead) = others.iter_mut().find(|peer| !peer.alive) {
+            dead.alive = true;
+            self.history.push(format!("node{} is back", dead.host));
+        } else {
+            let at = self.dice.random_range(0..others.len());
+            others[at].alive = false;
+            self.history.push(format!("node{} dies", others[at].host));
+        }
+    }
+
+    /// The machine goes off, or on again: a member whose data are still there comes back.
+    fn power(&mut self) {
+        let on = !self.model.running;
+        let DataDirState::Of(identity) = self.model.data else {
+            return;
+        };
+        self.model.running = on;
+        let member = self
+            .model
+            .peers
+            .iter_mut()
+            .find(|peer| peer.id == identity.member);
+        if let Some(member) = member {
+            member.alive = on;
+        }
+        self.history
+            .push(format!("node3 is {}", if on { "on" } else { "off" }));
+    }
+
+    fn mend(&mut self) {
+        let others = self.model.peers.iter_mut().filter(|peer| peer.host != 3);
+        others.for_each(|peer| peer.alive = true);
+        if !self.model.running {
+            self.power();
+        }
+        self.history.push("the storm is over".to_owned());
+        self.calm = true;
+    }
+}
+
+/// A step of the plan in this world.
+struct SimulatedStep {
+    world: SharedWorld,
+    run: String,
+    plan: Arc<MembershipPlan>,
+    action: &'static str,
+    is_final: bool,
+    after: QuorumTolerance,
+}
+
+impl SimulatedStep {
+    fn is_old(&self, peer: &ModelMember) -> bool {
+        self.plan.old.as_ref().is_some_and(|old| old.id == peer.id)
+    }
+
+    fn check_model(&self) -> Result<StepCheck, StepFailure> {
+        let world = self.world.lock_world();
+        let model = &world.model;
+        let facts = model.facts();
+        let view: &ClusterView = &facts.view;
+        if !view.voters().has_quorum() {
+            return Err(StepFailure::new("etcdserver: request timed out"));
+        }
+        let new = model
+            .peers
+            .iter()
+            .find(|peer| peer.host == 3 && !self.is_old(peer));
+        let member = new
+            .and_then(|new| view.by_id(new.id))
+            .map(|seen| &seen.member);
+        let done = |is_so| match is_so {
+            true => StepCheck::Done(String::new()),
+            false => StepCheck::Needed,
+        };
+        Ok(match self.action {
+            "fence" => step_rules::check_fence("node3", (model.running, model.data), view, member),
+            "certificates" => done(model.certified),
+            "remove-member" => done(!model.peers.iter().any(|peer| self.is_old(peer))),
+            "add-learner" => done(new.is_some()),
+            "start" => match new {
+                None => StepCheck::Blocked(StepFailure::new(
+                    "the new member is not in the list any more",
+                )),
+                Some(new) => done(new.started && new.alive),
+            },
+            "catch-up" => done(new.is_some_and(|new| new.alive)),
+            "promote" => match new {
+                None => StepCheck::Blocked(StepFailure::new(
+                    "the new member is not in the list any more",
+                )),
+                Some(new) => done(!new.learner),
+            },
+            "verify" => match model.peers.iter().all(|peer| peer.alive && !peer.learner) {
+                true => StepCheck::Done("all are well".to_owned()),
+                false => StepCheck::Needed,
+            },
+            _ => done(true),
+        })
+    }
+
+    /// As `check_removal` of the real step.
+    fn check_removal(&self) -> Result<(), StepFailure> {
+        let world = self.world.lock_world();
+        let (model, view) = (&world.model, world.model.facts().view);
+        let Some(old) = self.plan.old.as_ref().and_then(|old| view.by_id(old.id)) else {
+            return Ok(());
+        };
+        step_rules::removal("node3", self.plan.branch, &view, old)?;
+        match step_rules::check_fence("node3", (model.running, model.data), &view, None) {
+            StepCheck::Done(_) => Ok(()),
+            _ => Err(StepFailure::new("an earlier etcd has appeared again")),
+        }
+    }
+
+    async fn act(&self) -> Result<(), StepFailure> {
+        let id = &self.run;
+        let members = matches!(self.action, "remove-member" | "add-learner" | "promote");
+        if self.action == "remove-member" {
+            self.check_removal()?;
+        }
+        if members {
+            self.world.lock(id, None)?;
+        }
+        self.world.wait(id).await;
+        // A request that gets lost, and one whose answer does.
+        let fate = self.world.roll(40);
+        if fate == 0 {
+            return Err(StepFailure::new("connection refused"));
+        }
+        {
+            let mut world = self.world.lock_world();
+            match self.action {
+                _ if members => world.change(id, self.action, &self.plan)?,
+                "start" => {
+                    let there = world
+                        .model
+                        .peers
+                        .iter()
+                        .any(|peer| peer.host == 3 && !self.is_old(peer));
+                    if !there {
+                        return Err(StepFailure::new("it didn't join"));
+                    }
+                    // A learner that was started before has lost its data: it can't start again under its id.
+                    let lost = world.model.data == DataDirState::None;
+                    let new = world.model.peers.iter().find(|peer| peer.host == 3);
+                    if lost && new.is_some_and(|new| new.started) {
+                        return Err(StepFailure::new("it didn't join"));
+                    }
+                    // One that has its data only goes on with them.
+                    let half = lost && fate == 2;
+                    world.model.carry_out(self.action, &self.plan, half);
+                }
+                "catch-up" | "verify" => {}
+                action => world.model.carry_out(action, &self.plan, fate == 2),
+            }
+        }
+        self.world.wait(id).await;
+        match fate {
+            1 | 2 => Err(StepFailure::new("connection lost")),
+            _ => Ok(()),
+        }
+    }
+
+    /// As `undo` of the steps `add_learner` and `start`.
+    fn take_back(&self) {
+        let mut world = self.world.lock_world();
+        let learner = |peer: &ModelMember| peer.host == 3 && peer.learner && !self.is_old(peer);
+        let voter = |peer: &ModelMember| peer.host == 3 && !peer.learner && !self.is_old(peer);
+        match self.action {
+            "add-learner" => world.model.peers.retain(|peer| !learner(peer)),
+            _ if world.model.peers.iter().any(voter) => {}
+            _ => {
+                (world.model.running, world.model.data) = (false, DataDirState::None);
+                world
+                    .model
+                    .peers
+                    .iter_mut()
+                    .filter(|peer| learner(peer))
+                    .for_each(|peer| peer.alive = false);
+            }
+        }
+    }
+}
+
+impl OperationStep for SimulatedStep {
+    fn id(&self) -> &str {
+        self.action
+    }
+
+    fn title(&self) -> String {
+        self.action.to_owned()
+    }
+
+    fn sentence(&self) -> String {
+        self.title()
+    }
+
+    fn tolerance(&self) -> Option<QuorumTolerance> {
+        Some(self.after)
+    }
+
+    fn point_of_no_return(&self) -> bool {
+        self.is_final
+    }
+
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
+        Box::pin(async {
+            self.world.wait(&self.run).await;
+            self.check_model()
+        })
+    }
+
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
+        Box::pin(self.act())
+    }
+
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
+        matches!(self.action, "add-learner" | "start").then(|| {
+            Box::pin(async {
+                self.take_back();
+                Ok(String::new())
+            }) as LocalBoxFuture<'_, _>
+        })
+    }
+}
+
+/// A person at a controller, who types the same command until it says that all is well.
+struct SimulatedOperator {
+    world: SharedWorld,
+    name: &'static str,
+    /// Where runs are recorded, in some of the histories: to write and read them takes most of the time.
+    runs: Option<PathBuf>,
+    intent: Option<MembershipIntent>,
+    overrides: MembershipOverrides,
+    typed: usize,
+}
+
+impl SimulatedOperator {
+    /// The run that was killed, or a new one, with its name.
+    fn record(&mut self) -> (String, Box<dyn EventSink>) {
+        let id = |typed| format!("{}-{typed}", self.name);
+        let Some(runs) = &self.runs else {
+            self.typed += 1;
+            return (id(self.typed), Box::new(NullSink));
+        };
+        if self.world.roll(2) == 0
+            && let Ok((run, _)) = RecordedRun::reopen(runs, &id(self.typed), "root", None)
+        {
+            return (id(self.typed), Box::new(run));
+        }
+        self.typed += 1;
+        let mut meta = RunMeta::new("replace-node", &[], Vec::new());
+        meta.id = id(self.typed);
+        let run = RecordedRun::create(runs, meta, None).expect("a run");
+        (id(self.typed), Box::new(run))
+    }
+
+    /// True when there is nothing left to do.
+    async fn types(&mut self) -> bool {
+        let (id, record) = self.record();
+        let end = self.attempt(&id, record.as_ref()).await;
+        let finished = RunEvent::RunFinished {
+            end,
+            exit_code: 0,
+            message: None,
+            next: Vec::new(),
+        };
+        record.emit_synced(finished).expect("recorded");
+        end == RunEnd::Done
+    }
+
+    async fn attempt(&mut self, run: &str, record: &dyn EventSink) -> RunEnd {
+        self.world.wait(run).await;
+        if self.world.lock(run, Some(self.name)).is_err() {
+            return RunEnd::Refused;
+        }
+        // Dropped when the process is killed: then the lock ends by itself.
+        let kept = HeldLock(self.world.clone(), run.to_owned());
+        let end = self.replace(run, record).await;
+        self.world.keeps(&kept.1, Some(Instant::now()));
+        end
+    }
+
+    async fn replace(&mut self, run: &str, record: &dyn EventSink) -> RunEnd {
+        let mut model = self.world.lock_world().model.clone();
+        model.intent.clone_from(&self.intent);
+        let facts = model.facts();
+        let all_well =
+            |model: &EtcdModel| model.peers.iter().all(|peer| peer.alive && !peer.learner);
+        self.world.wait(run).await;
+        let plan = match plan(&facts, self.overrides) {
+            Ok(plan) => Arc::new(plan),
+            // The other one was faster.
+            Err(_) if all_well(&model) && model.peers.iter().any(|peer| peer.host == 3) => {
+                return RunEnd::Done;
+            }
+            Err(_) => return RunEnd::Refused,
+        };
+        self.intent = Some(plan.intent(&facts));
+        let steps = plan.steps.iter().map(|planned| {
+            Arc::new(SimulatedStep {
+                world: self.world.clone(),
+                run: run.to_owned(),
+                plan: Arc::clone(&plan),
+                is_final: (planned.step.define)(&steps::StepNames::default())
+                    .planned
+                    .point_of_no_return,
+                action: planned.step.id,
+                after: planned.after,
+            }) as SharedStep
+        });
+        let steps: Vec<SharedStep> = steps.collect();
+        let planned: Vec<PlannedStep> = steps
+            .iter()
+            .map(|step| engine::planned_step(step.as_ref(), false))
+            .collect();
+        let shown = record.emit_synced(RunEvent::Plan {
+            title: String::new(),
+            notes: Vec::new(),
+            steps: planned,
+        });
+        shown.expect("recorded");
+        let ended = engine::run(&steps, record, &CancellationToken::new()).await;
+        ended.expect("recorded").end
+    }
+
+    async fn work(mut self) {
+        loop {
+            let calm = self.world.lock_world().calm;
+            // Killed in the middle of it, as long as things go wrong.
+            let life = Duration::from_millis(self.world.roll(60_000));
+            let done = match !calm && self.world.roll(3) > 0 {
+                true => timeout(life, self.types()).await.unwrap_or(false),
+                false => self.types().await,
+            };
+            if done && calm {
+                return;
+            }
+            let pause = self.world.roll(40);
+            sleep(Duration::from_secs(1 + pause)).await;
+        }
+    }
+}
+
+/// The lock of a process that lives.
+struct HeldLock(SharedWorld, String);
+
+impl Drop for HeldLock {
+    fn drop(&mut self) {
+        self.0.keeps(&self.1, Some(Instant::now() + TTL));
+    }
+}
+
+async fn history(seed: u64, directory: &Path) -> SharedWorld {
+    let mut dice = StdRng::seed_from_u64(seed);
+    let count = [3, 5][dice.random_range(0..2)];
+    let world = SharedWorld(Arc::new(Mutex::new(SimulatedWorld {
+        dice,
+        model: EtcdModel::new(count, 3, false),
+        lock: None,
+        history: Vec::new(),
+        calm: false,
+    })));
+    let begin = Instant::now();
+    let operators = ["first", "second"].map(|name| {
+        let operator = SimulatedOperator {
+            world: world.clone(),
+            name,
+            runs: seed.is_multiple_of(20).then(|| directory.join(name)),
+            intent: None,
+            overrides: MembershipOverrides {
+                discard_data: seed.is_multiple_of(2),
+                ..MembershipOverrides::default()
+            },
+            typed: 0,
+        };
+        operator.work()
+    });
+    let storm = async {
+        while begin.elapsed() < STORM {
+            let pause = world.roll(60);
+            sleep(Duration::from_secs(1 + pause)).await;
+            world.lock_world().trouble();
+        }
+        world.lock_world().mend();
+    };
+    let all = futures::future::join(storm, futures::future::join_all(operators));
+    timeout(STORM * 3, all).await.unwrap_or_else(|_| {
+        let world = world.lock_world();
+        panic!(
+            "it doesn't come to its end: {:#?}\n{:#?}",
+            world.history, world.model
+        )
+    });
+    world
+}
+
+#[test]
+fn two_operators_in_a_storm_lose_nothing_and_come_to_an_end() {
+    fuzz_support::histories("replacements", simulate_seed);
+}
+
+fn simulate_seed(seed: u64) {
+    // Not on a disk: thousands of records are synced.
+    let directory = tempfile::tempdir_in("/dev/shm").expect("a directory");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
+    let world = runtime.block_on(history(seed, directory.path()));
+    let world = world.lock_world();
+    let peers = &world.model.peers;
+    let well = peers
+        .iter()
+        .all(|peer| peer.alive && peer.started && !peer.learner);
+    let new = peers
+        .iter()
+        .filter(|peer| peer.host == 3 && peer.id >= 200)
+        .count();
+    assert!(
+        well && new == 1,
+        "seed {seed}: {:#?}\n{peers:#?}",
+        world.history
+    );
+    for name in ["first", "second"] {
+        for run in kopsrun_journal::list(&directory.path().join(name)).expect("runs") {
+            let id = &run.meta.id;
+            let read = kopsrun_journal::open(&directory.path().join(name), id);
+            assert!(read.is_ok(), "seed {seed}, run {id}: {:?}", read.err());
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The parts of the step file: checked before anything is changed, run one at a time on one host.
+
+use super::member_settings::{host_pairs, rewrite_file};
+use super::membership_context::MembershipContext;
+use crate::engine::StepFailure;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
+use crate::steps::supervise;
+use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_language::value::Value;
+use serde_json::{Value as Json, json};
+use std::time::Duration;
+
+/// The name of the step file.
+const STEP_FILE: &str = "replace-node.yml";
+
+/// A kubelet needs some time to stop a pod.
+const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(120));
+
+impl MembershipContext {
+    fn parts(&self) -> StepFileRun<'_> {
+        self.cx.step_file(STEP_FILE)
+    }
+
+    /// Run one part of the step file on one host.
+    pub(super) async fn run_playbook_tag(
+        &self,
+        host: &str,
+        part: &str,
+        more: &[(&str, Json)],
+    ) -> Result<(), StepFailure> {
+        let vars = self.vars(more).await?;
+        self.parts().run(host, part, vars).await
+    }
+
+    /// Find what is wrong with the step file while nothing has been changed yet.
+    pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
+        let vars = self.vars(&[]).await?;
+        for part in ["fence", "aside", "prepare", "start"] {
+            self.parts().check(&self.home.host, part, vars.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
+    pub(super) async fn fence_host(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
+        let mut all = self.vars(&[]).await?;
+        // Its own unit and container may be called otherwise than the template member's.
+        let own = read_instances(remote).await?.member.map(EtcdService::new);
+        let names = own
+            .iter()
+            .filter(|own| !own.pod)
+            .flat_map(EtcdService::vars);
+        all.extend(names.filter(|(name, _)| name == "etcd_unit_name" || name == "etcd_container"));
+        self.parts().run(&remote.name, "fence", all.clone()).await?;
+        let has_ended = async || {
+            let instances = read_instances(remote).await?;
+            Ok(if instances.may_run() {
+                supervise::stop_disabled_pods(remote, &instances.machine).await?;
+                Err(String::new())
+            } else {
+                Ok(())
+            })
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "etcd is still running on {} two minutes after the stop request",
+                remote.name
+            ))
+            .hint(self.template_member.service.advice())
+        };
+        // This is also how a start is undone, so Ctrl-C doesn't end the wait.
+        self.cx
+            .wait()
+            .uninterruptible()
+            .until(
+                &format!("etcd on {} to stop", remote.name),
+                ENDING,
+                has_ended,
+                late,
+            )
+            .await?;
+        self.parts().run(&remote.name, "aside", all).await
+    }
+
+    /// The template member's unit, drop-ins and settings, or its manifest, as the new member gets them.
+    pub(super) async fn member_files(&self) -> Result<Vec<(String, String)>, StepFailure> {
+        let template = &self.template_member;
+        let pairs = host_pairs(&template.settings, &self.home, &template.address_pairs);
+        let hosts = [template.host.as_str(), self.home.host.as_str()];
+        let names = [
+            [
+                template.settings.name().unwrap_or_default(),
+                &self.home.member,
+            ],
+            hosts,
+        ];
+        let names = if template.service.pod {
+            &[][..]
+        } else {
+            &names
+        };
+        let files = template.service.files().into_iter();
+        let files = files
+            .map(|(path, text)| (path, rewrite_file(&text, hosts, names, &pairs)))
+            .collect();
+        let environment = self.environment().await?;
+        let settings = environment
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        template.service.edit_files(&template.host, files, settings)
+    }
+
+    /// What the parts are told. Text from hosts: data, never templated.
+    async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, StepFailure> {
+        let service = &self.template_member.service;
+        let files = self.member_files().await?;
+        let manifest = files
+            .first()
+            .filter(|_| service.pod)
+            .map_or("", |(_, text)| text);
+        let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
+        let known = [
+            ("etcd_aside_suffix", json!(format!("replaced-{stamp}"))),
+            ("etcd_program", json!(service.binary().unwrap_or_default())),
+            ("etcd_manifest", json!(manifest)),
+        ];
+        let mut all = service.vars();
+        all.extend(vars(known.into_iter().chain(more.iter().cloned())));
+        Ok(all)
+    }
+}

@@ -1,0 +1,64 @@
+//! What steps decide by, without any request: so a simulation can try it against thousands of histories.
+
+use super::facts::MembershipOrder;
+use super::membership_context::is_new;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::inspect_machine::DataDirState;
+use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
+
+/// Done: nothing of an earlier member runs or lies on the machine of the new one, `home`.
+pub(super) fn check_fence(
+    home: &str,
+    (running, data): (bool, DataDirState),
+    view: &ClusterView,
+    new: Option<&EtcdMember>,
+) -> StepCheck {
+    if is_new(data, new) {
+        return StepCheck::Done("the data belongs to the new member".to_owned());
+    }
+    match data {
+        DataDirState::None if !running => StepCheck::Done("no etcd process, no data".to_owned()),
+        // It was started a moment ago and hasn't written its log yet.
+        DataDirState::None | DataDirState::Unreadable if running && new.is_some() => {
+            StepCheck::Done("the new member is starting".to_owned())
+        }
+        DataDirState::Of(identity)
+            if view
+                .by_id(identity.member)
+                .is_some_and(ObservedMember::healthy) =>
+        {
+            StepCheck::Blocked(StepFailure::new(format!(
+                "{home} runs a healthy etcd member ({:x}), which kopsrun will not stop",
+                identity.member
+            )))
+        }
+        _ => StepCheck::Needed,
+    }
+}
+
+/// Whether the old member, of `node`, may be removed now; else why not.
+pub(super) fn removal(
+    node: &str,
+    branch: MembershipOrder,
+    view: &ClusterView,
+    seen: &ObservedMember,
+) -> Result<(), StepFailure> {
+    let dead = !seen.healthy();
+    if !dead && branch == MembershipOrder::RemoveFirst {
+        return Err(StepFailure::new(format!(
+            "the etcd member of {node} is healthy again: it answers linearizable reads"
+        ))
+        .hint("nothing was removed; check whether it still needs replacing"));
+    }
+    if seen.member.learner {
+        return Ok(());
+    }
+    quorum::may_remove(view.voters(), dead)
+        .map(drop)
+        .map_err(|why| {
+            StepFailure::new(format!(
+                "{} can't be removed now: {why}",
+                seen.member.label()
+            ))
+        })
+}

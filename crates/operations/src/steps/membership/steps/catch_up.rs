@@ -1,0 +1,109 @@
+//! The learner gets all data before it votes.
+
+use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::steps::membership::membership_context::MembershipContext;
+use std::time::{Duration, Instant};
+
+/// The learner is level when it is at most this many entries behind the leader…
+const LEVEL: u64 = 100;
+/// …this many times in a row.
+const SAMPLES: u32 = 3;
+/// How long a learner may take without coming any nearer.
+const STALLED: Duration = Duration::from_secs(120);
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "catch-up",
+    foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!("wait until {home} has caught up with the leader's raft log");
+    StepDefinition::new(STEP.id, check, run)
+        .title(format!("Wait until {home} has caught up"))
+        .sentence(sentence)
+}
+
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    for sample in 0..SAMPLES {
+        match entries_behind(work).await {
+            Ok(None) => return Ok(StepCheck::Done("already a voter".to_owned())),
+            Ok(Some(lag)) if lag <= LEVEL => {}
+            // Not level, or not answering yet: waiting for it is what the step is for.
+            Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
+        }
+        if sample + 1 < SAMPLES {
+            tokio::time::sleep(BETWEEN).await;
+        }
+    }
+    Ok(StepCheck::Done(format!(
+        "at most {LEVEL} entries behind in {SAMPLES} checks"
+    )))
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    let mut wait = work.cx.wait().begin("the learner");
+    let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
+    loop {
+        if matches!(check(work).await?, StepCheck::Done(_)) {
+            return Ok(());
+        }
+        let result = entries_behind(work).await;
+        let mut reason = String::new();
+        if let Ok(Some(lag)) = result {
+            let first = *first.get_or_insert(lag);
+            if lag < least {
+                (least, nearer) = (lag, Instant::now());
+            }
+            reason = format!("{lag} entries behind{}", eta(wait.elapsed(), first, lag));
+        }
+        if nearer.elapsed() > STALLED {
+            return Err(match result {
+                Err(why) => why,
+                Ok(_) => StepFailure::new(format!(
+                    "the learner has made no progress for {} s and is {least} entries behind",
+                    STALLED.as_secs()
+                ))
+                .hint("writes arrive faster than the learner applies them: check its disk, or reduce the load on the cluster"),
+            });
+        }
+        wait.pause(BETWEEN * 3, &reason).await?;
+    }
+}
+
+/// Entries by which the newcomer is behind the leader; none: it is a voter already.
+async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFailure> {
+    let new_node = work
+        .new_member()
+        .await?
+        .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
+    if !new_node.learner {
+        return Ok(None);
+    }
+    let view = work.etcd.cluster_view().await?;
+    let applied = |id: u64| {
+        view.by_id(id)
+            .and_then(|s| s.status.as_ref())
+            .map(|s| s.applied_index)
+    };
+    let leader = view.leader.and_then(applied);
+    match (leader, applied(new_node.id)) {
+        (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
+        (None, _) => Err(StepFailure::new("the members don't agree on a leader")),
+        (_, None) => Err(StepFailure::new("the learner doesn't answer")
+            .hint(work.template_member.service.advice())),
+    }
+}
+
+/// How long it will take at the rate so far.
+fn eta(elapsed: Duration, first: u64, lag: u64) -> String {
+    let gained = first.saturating_sub(lag);
+    if gained == 0 {
+        return String::new();
+    }
+    let left = elapsed.as_millis().saturating_mul(lag.into()) / u128::from(gained);
+    format!(", about {} s left", left.div_ceil(1000))
+}

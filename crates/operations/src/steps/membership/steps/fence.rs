@@ -1,0 +1,40 @@
+//! No earlier etcd can come back on the machine.
+
+use super::{MembershipStep, StepForecast, StepNames};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::steps::membership::membership_context::MembershipContext;
+use crate::steps::membership::step_rules;
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "fence",
+    foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
+    let StepNames { home, .. } = names;
+    let sentence =
+        format!("stop any old etcd on {home} and move its data aside, so that it can't come back");
+    StepDefinition::new(STEP.id, check, run)
+        .title(format!("Stop old etcd on {home}, move its data aside"))
+        .sentence(sentence)
+}
+
+/// Done: nothing of an earlier member runs or lies on the machine of the new one.
+pub(super) async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let look = work.inspect_target().await?;
+    let view = work.etcd.cluster_view().await?;
+    let new = work.new_member().await?;
+    let found = (look.running, look.data());
+    Ok(step_rules::check_fence(
+        &work.home.host,
+        found,
+        &view,
+        new.as_ref(),
+    ))
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    work.fence_host(&work.remote).await
+}

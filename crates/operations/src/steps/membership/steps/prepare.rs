@@ -1,0 +1,140 @@
+//! The machine gets what the other members have.
+
+use super::{MembershipStep, StepForecast, StepNames};
+use crate::engine::host_files;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::copy_binary;
+use crate::steps::membership::membership_context::{MembershipContext, TemplateMember};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::JoinName;
+use serde_json::{Value as Json, json};
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "prepare",
+    foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!(
+        "install the etcd binary, settings and service on {home} as on the other members, without starting etcd"
+    );
+    StepDefinition::new(STEP.id, check, run)
+        .title(format!("Install and configure etcd on {home}"))
+        .sentence(sentence)
+}
+
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    Ok(match work.missing_prerequisite().await? {
+        None => StepCheck::Done("binary, settings and service are in place".to_owned()),
+        Some(_) => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    let look = work.inspect_target().await?;
+    let TemplateMember {
+        remote, service, ..
+    } = &work.template_member;
+    let mut more = Vec::new();
+    // The operator may name a program with -e etcd_binary=PATH.
+    if work.lacks_program(&look) && !work.cx.site.request.extra_vars.contains_key("etcd_binary") {
+        more.push(("etcd_programs", json!(fetch_binaries(work, true).await?)));
+    } else if service.is_in_docker() {
+        more.push(("etcd_programs", json!(fetch_binaries(work, false).await?)));
+    }
+    if service.is_in_docker() && !look.has_runtime {
+        more.push(("etcd_packages", json!(find_docker_packages(remote).await?)));
+    }
+    if !service.pod {
+        more.push(("etcd_files", list_files(work).await?));
+    }
+    work.run_playbook_tag(&work.home.host, "prepare", &more)
+        .await
+}
+
+/// The packages that Docker's programs come from on a healthy member. Empty: no package has them.
+pub(in crate::steps::membership) async fn find_docker_packages(
+    remote: &RemoteHost,
+) -> Result<Vec<String>, StepFailure> {
+    let script = r#"for p in $(command -v dockerd) $(command -v docker); do
+  dpkg -S "$p" | cut -d: -f1 | grep . || { rpm -qf "$p" >/dev/null && rpm -qf --qf '%{NAME}\n' "$p"; }
+done 2>/dev/null | sort -u"#;
+    let is_name = |name: &&str| {
+        name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
+            && name
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "+-._".contains(letter))
+    };
+    Ok(remote
+        .script(script)
+        .await?
+        .lines()
+        .filter(is_name)
+        .take(2)
+        .map(str::to_owned)
+        .collect())
+}
+
+/// The new member's files, with the mode and the owner that they have on the template member.
+async fn list_files(work: &MembershipContext) -> Result<Json, StepFailure> {
+    let files = work.member_files().await?;
+    let paths: Vec<&str> = files.iter().map(|(path, _)| path.as_str()).collect();
+    let originals = host_files::files(&work.template_member.remote, &paths).await?;
+    let entry = |(path, text): &(String, String)| {
+        // The original is a link.
+        let usual = || {
+            [
+                if text.starts_with("#!") {
+                    "0755"
+                } else {
+                    "0640"
+                },
+                "root",
+                "root",
+            ]
+            .map(str::to_owned)
+        };
+        let [mode, owner, group] = originals.get(path).map_or_else(usual, |file| file.rights());
+        json!({ "dest": path, "content": text, "mode": mode, "owner": owner, "group": group })
+    };
+    Ok(files.iter().map(entry).collect())
+}
+
+/// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
+async fn fetch_binaries(
+    work: &MembershipContext,
+    with_etcd: bool,
+) -> Result<Vec<Json>, StepFailure> {
+    let (remote, program) = (
+        &work.template_member.remote,
+        work.template_member.service.program(),
+    );
+    let fits = copy_binary::check_same_architecture(remote, &work.remote).await;
+    fits.map_err(|why| {
+        why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
+    })?;
+    let text = format!("copying etcd from {}", work.template_member.host);
+    work.cx.progress(text);
+    let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
+    let beside = format!(
+        "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",
+        quote(directory)
+    );
+    let beside = remote.script(&beside).await?;
+    let tools = ["etcdctl", "etcdutl"].map(|name| format!("{directory}/{name}"));
+    let tools = tools
+        .into_iter()
+        .filter(|path| beside.lines().any(|line| line == path));
+    let paths: Vec<String> = tools.chain(with_etcd.then(|| program.clone())).collect();
+    let (cache_dir, mut fetched) = (copy_binary::binary_cache_dir(&work.cx.run), Vec::new());
+    for path in paths {
+        let copy = cache_dir.entry(path.rsplit('/').next().unwrap_or(&path));
+        copy_binary::download_binary(remote, &path, &copy).await?;
+        fetched.push(json!({ "src": copy, "dest": path }));
+    }
+    Ok(fetched)
+}

@@ -1,0 +1,41 @@
+//! A voter is only taken away again by a removal that has to be judged anew.
+
+use super::{MembershipStep, StepForecast, StepNames};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::steps::membership::membership_context::MembershipContext;
+use kopsrun_cluster::etcd::quorum::MembershipChange;
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "promote",
+    foresee: |input| StepForecast::Changes(MembershipChange::Promote).unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!("promote the learner on {home} to a voter, which counts towards quorum");
+    StepDefinition::new(STEP.id, check, run)
+        .title(format!("Promote {home} to a voter"))
+        .sentence(sentence)
+        .point_of_no_return()
+}
+
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    Ok(match work.new_member().await? {
+        Some(m) if !m.learner => StepCheck::Done(format!("{:x} is a voter", m.id)),
+        Some(_) => StepCheck::Needed,
+        None => StepCheck::Blocked(StepFailure::new(
+            "the new member is no longer in the member list",
+        )),
+    })
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    work.cx.verify_cluster_lock().await?;
+    let new_node = work
+        .new_member()
+        .await?
+        .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
+    Ok(work.etcd.promote(new_node.id).await?)
+}

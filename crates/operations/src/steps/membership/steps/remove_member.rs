@@ -1,0 +1,137 @@
+//! A member leaves, for `remove-node` and for `replace-node`. A removed id never comes back.
+
+use super::{BETWEEN, MembershipStep, StepForecast};
+use crate::engine::step::StepDefinition;
+use crate::engine::{RunContext, StepCheck, StepFailure};
+use crate::steps::members;
+use crate::steps::membership::facts::MembershipOrder;
+use crate::steps::membership::membership_context::MembershipContext;
+use crate::steps::membership::step_rules;
+use kopsrun_cluster::etcd::quorum::{self, MembershipChange};
+use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
+use std::time::Duration;
+
+/// How long a cluster that can't bear a removal is asked again.
+const PASSES: Duration = Duration::from_secs(15);
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "remove-member",
+    foresee: |input| match input.old {
+        None if input.adds => StepForecast::Omitted,
+        None => StepForecast::Done,
+        Some(old) if old.member.learner => StepForecast::Changes(MembershipChange::RemoveLearner),
+        Some(old) if old.healthy() => StepForecast::Changes(MembershipChange::RemoveHealthy),
+        Some(_) => StepForecast::Changes(MembershipChange::RemoveDead),
+    },
+    define: |names| step(&names.node),
+};
+
+/// An operation that removes a member.
+pub(crate) trait MemberRemoval: Send + Sync + 'static {
+    /// The cluster and the member's id; none: an earlier run has removed it.
+    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)>;
+
+    /// Cancelled by Ctrl-C.
+    fn cx(&self) -> &RunContext;
+
+    /// The last check before the removal, against a view taken just now.
+    fn check_removal(
+        &self,
+        view: &ClusterView,
+        member: &ObservedMember,
+    ) -> impl Future<Output = Result<(), StepFailure>>;
+}
+
+pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
+    StepDefinition::new(STEP.id, check::<C>, run::<C>)
+        .title(format!("Remove the etcd member of {node}"))
+        .sentence("remove the member by its id; if it is the leader, transfer leadership first")
+        .point_of_no_return()
+}
+
+async fn check<C: MemberRemoval>(work: &C) -> Result<StepCheck, StepFailure> {
+    let Some((etcd, id)) = work.leaving_member() else {
+        return Ok(StepCheck::Done("not in the member list".to_owned()));
+    };
+    let view = wait_for_view(etcd, work.cx(), |_| true).await?;
+    if view.stale {
+        return Ok(StepCheck::Blocked(quorum_lost()));
+    }
+    let result = format!("{id:x} is not in the member list");
+    Ok(StepCheck::done_if(view.by_id(id).is_none(), result))
+}
+
+/// A refusal comes from here, not from `check`: it changes nothing, so the steps before it are undone.
+async fn run<C: MemberRemoval>(work: &C) -> Result<(), StepFailure> {
+    let Some((etcd, id)) = work.leaving_member() else {
+        return Ok(());
+    };
+    // A member that has just become a voter may cost the others a moment.
+    let view = wait_for_view(etcd, work.cx(), |view| {
+        view.by_id(id).is_none_or(|seen| {
+            seen.member.learner || quorum::may_remove(view.voters(), !seen.healthy()).is_ok()
+        })
+    })
+    .await?;
+    work.cx().check_cancelled()?;
+    if view.stale {
+        return Err(quorum_lost());
+    }
+    let Some(member) = view.by_id(id) else {
+        return Ok(());
+    };
+    work.check_removal(&view, member).await?;
+    members::remove_by_id(etcd, &view, id).await
+}
+
+fn quorum_lost() -> StepFailure {
+    StepFailure::new("quorum is lost: the member list can't be confirmed")
+}
+
+/// The first view that the quorum confirms and that `is_settled`, or else the last one.
+async fn wait_for_view(
+    etcd: &EtcdCluster,
+    cx: &RunContext,
+    is_settled: impl Fn(&ClusterView) -> bool,
+) -> Result<ClusterView, StepFailure> {
+    let mut wait = cx.wait().uninterruptible().begin("a stable quorum");
+    loop {
+        let view = etcd.cluster_view().await?;
+        if !view.stale && is_settled(&view) || wait.elapsed() > PASSES || cx.stop.is_cancelled() {
+            return Ok(view);
+        }
+        wait.pause(BETWEEN * 5, "").await?;
+    }
+}
+
+impl MemberRemoval for MembershipContext {
+    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
+        Some((&self.etcd, self.old.as_ref()?.id))
+    }
+
+    fn cx(&self) -> &RunContext {
+        &self.cx
+    }
+
+    async fn check_removal(
+        &self,
+        view: &ClusterView,
+        member: &ObservedMember,
+    ) -> Result<(), StepFailure> {
+        step_rules::removal(&self.node.host, self.branch, view, member)?;
+        // Proof that the old member can't come back: the machine at its address is in our hands, without etcd or its data.
+        if self.branch == MembershipOrder::RemoveFirst && self.home.host == self.node.host {
+            match super::fence::check(self).await? {
+                StepCheck::Done(_) => {}
+                StepCheck::Needed => {
+                    let home = &self.home.host;
+                    return Err(StepFailure::new(format!(
+                        "an old etcd process or its data has reappeared on {home}"
+                    )));
+                }
+                StepCheck::Blocked(why) => return Err(why),
+            }
+        }
+        self.cx.verify_cluster_lock().await
+    }
+}

@@ -1,0 +1,64 @@
+//! The etcd of the removed member ends.
+
+use super::{MembershipStep, StepForecast, StepNames};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::inspect_machine;
+use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::steps::membership::facts::MembershipOrder;
+use crate::steps::membership::membership_context::MembershipContext;
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "retire",
+    foresee: |_| StepForecast::Needed,
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
+    let StepNames { node, .. } = names;
+    let sentence = format!("stop etcd on {node} and move its data aside");
+    StepDefinition::new(STEP.id, check, run)
+        .title(format!("Stop the removed etcd member on {node}"))
+        .sentence(sentence)
+}
+
+/// Done: the removed member's etcd is stopped, or its machine is out of reach and out of the cluster.
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let Some(remote) = &work.old_remote else {
+        return Ok(StepCheck::Done(format!(
+            "{} is unreachable; its member can't rejoin",
+            work.node.host
+        )));
+    };
+    let look = inspect_machine::inspect_machine(remote, &work.template_member.service).await?;
+    Ok(match look.data() {
+        DataDirState::None if !look.running => {
+            StepCheck::Done("no etcd process, no data".to_owned())
+        }
+        DataDirState::Of(identity)
+            if work
+                .etcd
+                .members()
+                .await?
+                .iter()
+                .any(|m| m.id == identity.member) =>
+        {
+            StepCheck::Blocked(StepFailure::new(format!(
+                "{} has the data of a current etcd member",
+                work.node.host
+            )))
+        }
+        _ => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    assert!(
+        work.branch == MembershipOrder::LearnerFirst,
+        "only a member elsewhere is retired"
+    );
+    match &work.old_remote {
+        Some(remote) => work.fence_host(remote).await,
+        None => Ok(()),
+    }
+}

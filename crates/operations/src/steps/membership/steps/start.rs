@@ -1,0 +1,105 @@
+//! The new member starts and joins.
+
+use super::{MembershipStep, StepForecast, StepNames};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::steps::membership::membership_context::MembershipContext;
+use kopsrun_cluster::{EtcdMember, MemberHealth};
+use std::time::Duration;
+
+/// How long a member may take from its start until it has told its name: an election may come in between, and for a static pod
+/// its image is fetched first.
+const START: Duration = Duration::from_secs(90);
+const START_POD: Duration = Duration::from_secs(600);
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "start",
+    foresee: |input| {
+        StepForecast::Needed
+            .unless(input.is_promoted() || input.new.is_some_and(EtcdMember::has_started))
+    },
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!("start etcd on {home} with the initial cluster state 'existing'");
+    StepDefinition::new(STEP.id, check, run)
+        .title(format!("Start etcd on {home}"))
+        .sentence(sentence)
+        .undo(undo)
+}
+
+/// Done: the new member has told its name and answers.
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let Some(new) = work.new_member().await? else {
+        return Ok(StepCheck::Blocked(StepFailure::new(
+            "the new member is no longer in the member list",
+        )));
+    };
+    if !new.has_started() {
+        return Ok(StepCheck::Needed);
+    }
+    let seen = work.etcd.member_health(new).await;
+    Ok(match seen.health {
+        MemberHealth::Healthy { .. } | MemberHealth::Learning => {
+            StepCheck::Done("joined the cluster and answers".to_owned())
+        }
+        MemberHealth::Sick { .. } | MemberHealth::Unstarted => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    // Data that aren't the newcomer's would keep it from joining, or worse.
+    if !matches!(super::fence::check(work).await?, StepCheck::Done(_)) {
+        return Err(StepFailure::new(format!(
+            "the data directory on {} has data of an old member",
+            work.home.host
+        )));
+    }
+    work.run_playbook_tag(&work.home.host, "start", &[]).await?;
+    let mut wait = work.cx.wait().begin(&format!("{} to join", work.home.host));
+    let limit = if work.template_member.service.image().is_some() {
+        START_POD
+    } else {
+        START
+    };
+    while !matches!(check(work).await?, StepCheck::Done(_)) {
+        if wait.elapsed() > limit {
+            return Err(didnt_start(work, limit).await);
+        }
+        wait.pause(PAUSE, "").await?;
+    }
+    Ok(())
+}
+
+/// A learner's process and data are of no use once the learner is removed. A voter is left alone.
+async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
+    if work.new_member().await?.is_some_and(|m| !m.learner) {
+        return Ok("etcd keeps running: the member is a voter".to_owned());
+    }
+    let look = work.inspect_target().await?;
+    // A pod that isn't there yet may come: the kubelet has its manifest.
+    if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
+        return Ok("etcd is not running".to_owned());
+    }
+    work.fence_host(&work.remote).await?;
+    Ok("etcd was stopped and its data moved aside".to_owned())
+}
+
+async fn didnt_start(work: &MembershipContext, limit: Duration) -> StepFailure {
+    let service = &work.template_member.service;
+    let log = work.remote.script(&service.log()).await.unwrap_or_default();
+    let mut failure = StepFailure::new(format!(
+        "etcd on {} didn't join within {} s",
+        work.home.host,
+        limit.as_secs()
+    ))
+    .hint(service.advice());
+    for line in log.lines() {
+        failure = failure.hint(format!("etcd log: {line}"));
+    }
+    failure
+}

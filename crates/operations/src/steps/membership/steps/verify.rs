@@ -1,0 +1,112 @@
+//! The proof: all members serve the same data.
+
+use super::{BETWEEN, MembershipStep, StepForecast, StepNames, label};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::steps::membership::membership_context::MembershipContext;
+use crate::wording::count_of;
+use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
+use std::time::Duration;
+
+/// How long the cluster may take to be well again after the last change.
+const SETTLE: Duration = Duration::from_secs(60);
+
+pub(super) const STEP: MembershipStep = MembershipStep {
+    id: "verify",
+    foresee: |_| StepForecast::Needed,
+    define,
+};
+
+fn define(_: &StepNames) -> StepDefinition<MembershipContext> {
+    let sentence =
+        "check that all voters are healthy, no learner is left, and all members have equal data";
+    StepDefinition::new(STEP.id, check, run)
+        .title("Verify the etcd cluster")
+        .sentence(sentence)
+}
+
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let verified = work.verified.get().cloned();
+    Ok(verified.map_or(StepCheck::Needed, StepCheck::Done))
+}
+
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    let mut wait = work.cx.wait().uninterruptible().begin("etcd to be healthy");
+    loop {
+        let judged = match work.etcd.cluster_view().await {
+            Ok(view) => check_result(work, &view).await,
+            Err(error) => Err(error.into()),
+        };
+        match judged {
+            Ok(sentence) => {
+                work.verified.get_or_init(|| sentence);
+                return Ok(());
+            }
+            Err(why) if wait.elapsed() > SETTLE => return Err(why),
+            Err(why) => wait.pause(BETWEEN * 3, &why.message).await?,
+        }
+    }
+}
+
+/// Everything that has to be true in the end; the error names the first thing that isn't.
+async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<String, StepFailure> {
+    let no = |text: String| Err(StepFailure::new(text));
+    let voters = view.voters();
+    if view.stale {
+        return no("quorum is lost".to_owned());
+    }
+    if let Some(old) = work.old.as_ref().and_then(|o| view.by_id(o.id)) {
+        return no(format!(
+            "the old member {:x} is still in the member list",
+            old.member.id
+        ));
+    }
+    if voters.learners > 0 {
+        return no("there is still a learner".to_owned());
+    }
+    if voters.total != work.voters {
+        return no(format!(
+            "the cluster has {}, expected {}",
+            count_of(voters.total, "voter"),
+            work.voters
+        ));
+    }
+    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
+        let why = match &sick.health {
+            MemberHealth::Sick { reason } => reason.as_str(),
+            _ => "it never started",
+        };
+        return no(format!("{} is not healthy: {why}", sick.member.label()));
+    }
+    let Some(leader) = view.leader else {
+        return no("the members don't agree on a leader".to_owned());
+    };
+    if !view.alarms.is_empty() {
+        return no(format!("alarms: {}", view.alarms.join(", ")));
+    }
+    let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
+    let Some(new) = work.home.find(members.iter()) else {
+        return no(format!("{} is not an etcd member", work.home.host));
+    };
+    if let Some(mark) = &work.mark
+        && work.etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
+    {
+        return no(format!(
+            "{} is missing a key that was written before the change",
+            work.home.host
+        ));
+    }
+    let (revision, same) = work.etcd.compare_hashes(&members).await?;
+    if !same {
+        return Err(StepFailure::new(format!(
+            "the members have different data at revision {revision}"
+        ))
+        .hint("compare the members before you change anything else: kopsrun etcd status"));
+    }
+    Ok(format!(
+        "{}, all healthy, {} more may fail, leader {}, equal data at revision {revision}",
+        count_of(voters.total, "voter"),
+        voters.tolerance(),
+        label(view, leader)
+    ))
+}

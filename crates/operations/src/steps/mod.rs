@@ -1,0 +1,42 @@
+//! Steps that several operations share, with what they read for themselves.
+
+pub mod create;
+pub(crate) mod credentials;
+pub mod drain;
+pub mod host_key;
+pub(crate) mod inspect_machine;
+pub mod join;
+pub(crate) mod kubespray;
+pub(crate) mod labels_taints;
+pub(crate) mod leave;
+pub mod maintenance_cordon;
+pub mod members;
+pub(crate) mod membership;
+pub(crate) mod order;
+pub(crate) mod probe_pod;
+pub(crate) mod provisioner;
+pub mod readiness;
+pub mod remove;
+pub mod rolling;
+pub mod route;
+pub mod supervise;
+pub mod taints;
+pub(crate) mod update_apiservers;
+
+use crate::engine::RunContext;
+use crate::engine::report::OperationStop;
+use crate::facts::etcd::status::open;
+use kopsrun_journal::EventSink;
+use std::sync::Arc;
+
+/// Takes the cluster lock, where the inventory says how etcd is reached. Elsewhere the run goes on with a warning.
+pub(crate) async fn lock_cluster(cx: &RunContext) -> Result<(), OperationStop> {
+    if cx.mode.plan_only {
+        return Ok(());
+    }
+    match open(&cx.site).await {
+        Ok((etcd, _)) => drop(cx.lock_etcd(&Arc::new(etcd)).await?),
+        Err(why) => cx.warn(None, format!("the cluster lock can't be taken, so don't run kopsrun from another controller until this run ends: {}", why.message)),
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! The member of etcd that a leaving node is. It goes by its id, after its pods and before anything of it is stopped, and only when the
+//! others keep their quorum without it.
+
+use super::RemoveContext;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::etcd::{events, status};
+use crate::steps::members;
+use crate::steps::membership::remove_member::MemberRemoval;
+use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
+use std::sync::Arc;
+
+/// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not told the API servers yet.
+pub(super) struct EtcdMembership {
+    pub(super) etcd: Arc<EtcdCluster>,
+    pub(super) id: Option<u64>,
+}
+
+/// The same in the etcd for events.
+pub(super) struct EventsMembership {
+    pub(super) membership: EtcdMembership,
+    cx: RunContext,
+}
+
+/// The member of this host, and while it is one, what its removal means.
+pub(super) async fn membership(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<(EtcdMembership, Option<Vec<String>>), StepFailure> {
+    let (etcd, _) = status::open(site).await?;
+    let view = etcd.cluster_view().await?;
+    let id = members::of_host(site, &view, host).map(|seen| seen.member.id);
+    let notes = id.map(|id| members::can_remove(&view, id)).transpose()?;
+    if id.is_some() {
+        crate::facts::etcd::status::require_no_split(&etcd).await?;
+        crate::facts::etcd::corruption::require_equal_data(&etcd, &view).await?;
+    }
+    let etcd = Arc::new(etcd);
+    Ok((EtcdMembership { etcd, id }, notes))
+}
+
+impl MemberRemoval for RemoveContext {
+    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
+        let membership = self.membership.as_ref()?;
+        Some((&membership.etcd, membership.id?))
+    }
+
+    fn cx(&self) -> &RunContext {
+        &self.cx
+    }
+
+    /// Others may have died since the plan was made.
+    fn check_removal(
+        &self,
+        view: &ClusterView,
+        member: &ObservedMember,
+    ) -> impl Future<Output = Result<(), StepFailure>> {
+        std::future::ready(members::can_remove(view, member.member.id).map(drop))
+    }
+}
+
+/// None: the cluster has no etcd for events.
+pub(super) async fn events_membership(
+    cx: &RunContext,
+    host: &str,
+) -> Result<Option<Arc<EventsMembership>>, StepFailure> {
+    let Some(etcd) = events::open_through(&status::remotes(&cx.site).await).await? else {
+        return Ok(None);
+    };
+    let read = async {
+        let view = etcd.cluster_view().await?;
+        let id = members::of_host(&cx.site, &view, host).map(|seen| seen.member.id);
+        id.map(|id| members::can_remove(&view, id)).transpose()?;
+        Ok(id)
+    };
+    let id = read.await.map_err(events::label_failure)?;
+    let etcd = Arc::new(etcd);
+    Ok(Some(Arc::new(EventsMembership {
+        membership: EtcdMembership { etcd, id },
+        cx: cx.clone(),
+    })))
+}
+
+impl MemberRemoval for EventsMembership {
+    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
+        Some((&self.membership.etcd, self.membership.id?))
+    }
+
+    fn cx(&self) -> &RunContext {
+        &self.cx
+    }
+
+    fn check_removal(
+        &self,
+        view: &ClusterView,
+        member: &ObservedMember,
+    ) -> impl Future<Output = Result<(), StepFailure>> {
+        let allowed = members::can_remove(view, member.member.id);
+        std::future::ready(allowed.map(drop).map_err(events::label_failure))
+    }
+}

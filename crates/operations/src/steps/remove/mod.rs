@@ -1,0 +1,391 @@
+//! A node leaves: drained for a while, or removed from the cluster for good.
+//!
+//! The order is that of the strictest tools: no new pods, the old ones end as their budgets allow, volumes are free, the
+//! kubelet can't come back, and only then the node's object goes. Until then everything can be taken back.
+
+mod etcd_membership;
+mod plan;
+mod remove_context;
+mod steps;
+
+pub use plan::{RemoveFacts, RemoveGoal};
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use crate::engine::hooks::{self, HookFiles, HookMoment};
+use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::etcd::etcd_service::read_instances;
+use crate::facts::etcd::events;
+use crate::facts::kubelet;
+use crate::facts::machine::{check_node_layout, refuse_obstacles};
+use crate::facts::node::{self, MACHINE_ID, api};
+use crate::facts::{concurrent_maintenance, recent_backup};
+use crate::steps::drain::{self, capacity};
+use crate::steps::maintenance_cordon;
+use crate::steps::membership::remove_member;
+use crate::steps::route::balancers::UpdateBalancers;
+use crate::steps::route::keepalived_peers;
+use crate::steps::route::move_endpoint;
+use crate::steps::update_apiservers::UpdateApiServers;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{
+    KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use x509_parser::pem::Pem;
+
+/// The verbs, as runs record them.
+pub const REMOVE: &str = "remove-node";
+pub const DRAIN: &str = "node";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoveOptions {
+    /// The host, as the inventory names it, or the node, as Kubernetes does.
+    pub node: String,
+    pub goal: RemoveGoal,
+    pub drain: drain::DrainSettings,
+    /// The person says that the unreachable machine is off.
+    pub fenced: bool,
+    pub hooks: HookFiles,
+    /// How old a proven backup may be; none: there needn't be one.
+    pub backup_age: Option<Duration>,
+    /// Others may be at work on the nodes.
+    pub despite_others: bool,
+    /// It comes back as another node: what is said of its machine and its roles is looked after elsewhere.
+    #[serde(skip)]
+    pub replaced: bool,
+    /// For a plan: the machine at its address has a new host key, and is taken for another one.
+    #[serde(skip)]
+    pub machine_is_new: bool,
+}
+
+/// Everything that the steps of one run work with.
+pub(crate) struct RemoveContext {
+    cx: RunContext,
+    kube: KubeClient,
+    drain: drain::DrainSettings,
+    /// The inventory's name of the host.
+    host: String,
+    /// Kubernetes' name of the node.
+    node: String,
+    /// The machine; none where it can't be entered.
+    remote: Option<RemoteHost>,
+    /// It is of the control plane.
+    plane: bool,
+    /// The units of its etcd members, without `.service`.
+    etcd_units: Vec<String>,
+    /// Its member of etcd, where that leaves too.
+    membership: Option<etcd_membership::EtcdMembership>,
+    /// What is noted on the node while this run keeps pods off it.
+    mark: String,
+}
+
+/// The steps by which the node leaves, and its name in Kubernetes.
+pub(crate) async fn build_steps(
+    cx: &RunContext,
+    options: &RemoveOptions,
+    kube: &KubeClient,
+) -> Result<(PlanPart, String), StepFailure> {
+    let nodes = kube.nodes().await?;
+    let mut options = options.clone();
+    // Named as Kubernetes calls it.
+    if !cx.site.inventory.has_host(&options.node)
+        && let Some(host) = node::host(&cx.site, &nodes, &options.node)
+    {
+        options.node = host;
+    }
+    let (facts, remote, membership) = collect_facts(&cx.site, &options, kube, &nodes).await?;
+    let mut plan = plan::plan(&facts, &options)?;
+    if facts.membership.is_some()
+        && !facts.machine_is_gone()
+        && let Some(limit) = options.backup_age
+    {
+        let set = recent_backup::require_recent_backup(&cx.site, limit).await?;
+        plan.notes
+            .push(format!("the backup {set} is recent and verified"));
+    }
+    if options.goal == RemoveGoal::Remove
+        && let Some(finalizers) = node::find(&cx.site, &nodes, &options.node)
+            .and_then(|node| node.metadata.finalizers.as_ref())
+    {
+        plan.notes.push(format!(
+            "deleting the node will wait for its finalizers: {}",
+            finalizers.join(", ")
+        ));
+    }
+    if facts.machine_is_gone() {
+        // What was on the machine is lost, whoever agrees.
+        (options.drain.emptydir, options.drain.unmanaged) = (true, true);
+        // An external balancer still has to forget it. Another machine at its address isn't meant.
+        options.hooks.machine_is_off = true;
+        if facts.other_machine || !facts.in_inventory {
+            options.hooks = HookFiles::default();
+        }
+    }
+    let for_events = match membership {
+        Some(_) => etcd_membership::events_membership(cx, &options.node).await?,
+        None => None,
+    };
+    let remote = remote.filter(|_| !facts.machine_is_gone());
+    let mut etcd_units = Vec::new();
+    if let Some(remote) = &remote {
+        let instances = read_instances(remote).await?;
+        check_node_layout(&remote.name, &instances.machine, facts.plane)?;
+        if facts.member {
+            let obstacles = instances
+                .member
+                .iter()
+                .flat_map(|member| member.obstacles());
+            refuse_obstacles(
+                &remote.name,
+                obstacles.filter(|one| one.prevents_stop).collect(),
+            )?;
+            etcd_units = remove_context::list_etcd_units(&instances, for_events.is_some());
+        }
+    }
+    let node = facts.node.clone();
+    let work = Arc::new(RemoveContext {
+        cx: cx.clone(),
+        kube: kube.clone(),
+        remote,
+        etcd_units,
+        plane: facts.plane || facts.member,
+        membership,
+        drain: options.drain,
+        host: options.node,
+        node: facts.node,
+        mark: maintenance_cordon::mark(&cx.run),
+    });
+    work.check_step_file()?;
+    let servers = work.membership.as_ref().map(|membership| UpdateApiServers {
+        cx: cx.clone(),
+        etcd: Arc::clone(&membership.etcd),
+        events: for_events
+            .as_ref()
+            .map(|one| Arc::clone(&one.membership.etcd)),
+        without: Some(work.host.clone()),
+        with: None,
+    });
+    // Before its address leaves nobody may go there any more.
+    let leaves = work.plane && options.goal == RemoveGoal::Remove && !options.replaced;
+    let balancers = leaves.then(|| UpdateBalancers {
+        cx: cx.clone(),
+        without: Some(work.host.clone()),
+        with: None,
+        later: None,
+        former: BTreeSet::new(),
+    });
+    let (hooks, of) = (&options.hooks, (REMOVE, work.host.as_str()));
+    let hook = |moment| hooks::step(hooks, moment, cx, of);
+    let steps = plan.steps.into_iter().map(|step| step.bind_context(&work));
+    let mut steps: Vec<_> = steps.collect();
+    // The member for events leaves after the main one, and before its service is stopped.
+    let at = steps
+        .iter()
+        .position(|step| ["stop-kubelet", "delete-node"].contains(&step.id()));
+    let last_steps = steps.split_off(at.unwrap_or(steps.len()));
+    let events_step = for_events.map(|one| remove_member::step(&node).bind_context(&one));
+    let servers = servers.map(UpdateApiServers::step);
+    let balancers = balancers.map(UpdateBalancers::step);
+    let mut part = PlanPart::from_notes(plan.notes).ends_with(hook(HookMoment::Before)?);
+    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&work.host), None);
+    if leaves {
+        peers = keepalived_peers::step(&cx.site, leaving, None).await;
+        part = part.followed_by(move_endpoint::build_steps(cx, kube, (Some(leaving), None)).await?);
+    }
+    let part = part
+        .ends_with(balancers)
+        .followed_by(PlanPart::from_steps(steps))
+        .followed_by(events::label_part(PlanPart::from_steps(events_step)))
+        .followed_by(PlanPart::from_steps(last_steps));
+    Ok((
+        part.ends_with(servers)
+            .ends_with(peers)
+            .ends_with(hook(HookMoment::After)?),
+        node,
+    ))
+}
+
+/// Facts, read now. Changes nothing.
+async fn collect_facts(
+    site: &ClusterSite,
+    options: &RemoveOptions,
+    kube: &KubeClient,
+    nodes: &[Node],
+) -> Result<
+    (
+        RemoveFacts,
+        Option<RemoteHost>,
+        Option<etcd_membership::EtcdMembership>,
+    ),
+    StepFailure,
+> {
+    let known = site.inventory.has_host(&options.node);
+    let found = node::find(site, nodes, &options.node);
+    if found.is_none() && !(known && options.goal == RemoveGoal::Remove) {
+        node::require_node(site, nodes, &options.node)?;
+    }
+    let node = found.map_or(options.node.as_str(), node::name);
+    let (remote, unreachable) = match (options.goal, known) {
+        (RemoveGoal::Drain, _) => (None, None),
+        _ if options.machine_is_new => (None, None),
+        (RemoveGoal::Remove, false) => {
+            let silent = found.is_some_and(is_unreachable);
+            let why = || StepFailure::new("it is not in the inventory");
+            (None, silent.then(why))
+        }
+        (RemoveGoal::Remove, true) => match site.host(&options.node).await {
+            Ok(remote) => (Some(remote), None),
+            Err(why) => (None, Some(StepFailure::from(why))),
+        },
+    };
+    let other_machine = match (&remote, found) {
+        (Some(remote), Some(node)) => !node::runs_on_machine(node, remote).await?,
+        (Some(remote), None) => {
+            is_no_other(site, nodes, remote, kube).await?;
+            false
+        }
+        _ => options.machine_is_new,
+    };
+    let survey = options.drain.survey(kube, node).await?;
+    if unreachable.is_none() && !other_machine {
+        survey.check_allowed_losses()?;
+    }
+    let everywhere = kube.pods().await?;
+    let homeless = capacity::unschedulable_pods(&survey.evict, node, nodes, &everywhere);
+    let others = nodes.iter().filter(|other| node::name(other) != node);
+    let is_member = crate::engine::groups::is_member(site, &options.node);
+    // A member that is replaced has its steps already.
+    let (membership, membership_notes) =
+        match options.goal == RemoveGoal::Remove && is_member && !options.replaced {
+            true => {
+                let (membership, notes) = etcd_membership::membership(site, &options.node).await?;
+                (Some(membership), notes)
+            }
+            false => (None, None),
+        };
+    if let (RemoveGoal::Remove, Some(found)) = (options.goal, found) {
+        node::check_inventory_groups(site, found, &options.node)?;
+        let is_here = |pod: &Pod| node_of(pod) == Some(node);
+        if !is_member && everywhere.iter().any(|pod| is_here(pod) && is_etcd(pod)) {
+            return Err(StepFailure::new(format!(
+                "{node} runs an etcd member, but is not in the inventory group '{}'",
+                crate::engine::groups::GROUP
+            ))
+            .hint(
+                "add it to that group: its member is then removed first, if etcd keeps its quorum",
+            ));
+        }
+    }
+    let planes = groups::planes(site);
+    let plane = planes.contains(&options.node);
+    let other_planes = match options.goal == RemoveGoal::Remove && plane && !options.replaced {
+        true => {
+            let others = planes.iter().filter(|host| **host != options.node);
+            let answers = join_all(others.map(|host| api::answers(site, host))).await;
+            answers.into_iter().filter(|answers| *answers).count()
+        }
+        false => 0,
+    };
+    let others: Vec<Node> = others.cloned().collect();
+    let facts = RemoveFacts {
+        node: node.to_owned(),
+        there: found.is_some(),
+        ready: found
+            .filter(|_| !options.machine_is_new)
+            .map_or("Unknown", ready)
+            .to_owned(),
+        plane,
+        member: is_member,
+        membership: membership_notes,
+        other_planes,
+        in_inventory: known,
+        unreachable,
+        other_machine,
+        cordoned: found.and_then(cordoned_by),
+        others_at_work: concurrent_maintenance::find_maintenance(kube, &others).await?,
+        others_take_pods: others.iter().filter(|o| drain::takes_pods(o)).count(),
+        evict: survey.evict.len(),
+        stay: survey.stay,
+        blocked: survey.blocking_budgets(&kube.budgets().await?).collect(),
+        homeless: homeless.into_iter().map(drain::label).collect(),
+    };
+    Ok((facts, remote, membership))
+}
+
+/// The static pod of a member.
+fn is_etcd(pod: &Pod) -> bool {
+    controller(pod).is_some_and(|(kind, _)| kind == "Node")
+        && drain::label(pod).starts_with("kube-system/etcd-")
+}
+
+/// Kubernetes may know the machine by a name and an address that the inventory hasn't: then it is at work, and wouldn't be drained. Or
+/// another cluster has it by now.
+async fn is_no_other(
+    site: &ClusterSite,
+    nodes: &[Node],
+    machine: &RemoteHost,
+    kube: &KubeClient,
+) -> Result<(), StepFailure> {
+    if is_of_another(&kubelet::read_authority(machine).await?, kube.authorities()) {
+        return Err(StepFailure::new(format!(
+            "the machine of {} belongs to another cluster; nothing was changed on it",
+            machine.name
+        ))
+        .hint("remove it from this inventory"));
+    }
+    let id = machine.script(MACHINE_ID).await?;
+    let is_it = |node: &&Node| {
+        machine_id(node) == Some(id.trim()) && node::host(site, nodes, node::name(node)).is_none()
+    };
+    let Some(node) = nodes.iter().find(is_it) else {
+        return Ok(());
+    };
+    let (name, address) = (node::name(node), node::addresses(node).next());
+    Err(StepFailure::new(format!(
+        "the machine of {} runs the node {name}, but the inventory doesn't link the two",
+        machine.name
+    ))
+    .hint(format!(
+        "set its `ip` in the inventory to {}, and try again",
+        address.unwrap_or("the node's address")
+    )))
+}
+
+/// The authority that a kubelet trusts, PEM in base64, is none of these (DER).
+pub(crate) fn is_of_another(authority: &str, ours: &[Vec<u8>]) -> bool {
+    let pem = STANDARD.decode(authority.trim()).unwrap_or_default();
+    let blocks = Pem::iter_from_buffer(&pem).filter_map(Result::ok);
+    let trusted: Vec<Vec<u8>> = blocks.map(|block| block.contents).collect();
+    !trusted.is_empty() && !ours.is_empty() && !trusted.iter().any(|one| ours.contains(one))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_of_another_cluster_is_known_by_its_authority() {
+        let told = |der: &[u8]| {
+            let pem = format!(
+                "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+                STANDARD.encode(der)
+            );
+            STANDARD.encode(pem)
+        };
+        let ours = [b"ours".to_vec()];
+        assert!(is_of_another(&told(b"theirs"), &ours));
+        assert!(!is_of_another(&told(b"ours"), &ours));
+        // Its kubelet has no access, or names a file.
+        assert!(!is_of_another("", &ours));
+    }
+}

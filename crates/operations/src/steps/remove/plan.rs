@@ -1,0 +1,178 @@
+//! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
+
+use super::{RemoveContext, RemoveOptions, steps};
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::facts::concurrent_maintenance;
+use crate::steps::membership::remove_member;
+use crate::wording::count_of;
+use kopsrun_cluster::kube::NodeCordon;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RemoveGoal {
+    /// It stays a node, without pods.
+    #[default]
+    Drain,
+    Remove,
+}
+
+/// Everything that was seen, at one moment.
+#[derive(Debug, Clone, Default)]
+pub struct RemoveFacts {
+    pub node: String,
+    /// Kubernetes knows the node.
+    pub there: bool,
+    /// `True`, `False`, or `Unknown`: its kubelet is silent.
+    pub ready: String,
+    /// By the inventory it is of the control plane, or a member of etcd.
+    pub plane: bool,
+    pub member: bool,
+    /// It is a member of etcd and leaves that too; what that means.
+    pub membership: Option<Vec<String>>,
+    /// How many other control planes answer.
+    pub other_planes: usize,
+    pub in_inventory: bool,
+    /// Why its machine can't be entered.
+    pub unreachable: Option<StepFailure>,
+    /// At its address is another machine than the one that Kubernetes knows.
+    pub other_machine: bool,
+    pub cordoned: Option<NodeCordon>,
+    /// Who else works on the nodes, a sentence each.
+    pub others_at_work: Vec<String>,
+    /// How many other nodes take pods.
+    pub others_take_pods: usize,
+    pub evict: usize,
+    pub stay: usize,
+    /// Budgets that allow nothing at the moment.
+    pub blocked: Vec<String>,
+    /// Pods that fit on no other node.
+    pub homeless: Vec<String>,
+}
+
+impl RemoveFacts {
+    /// Nothing of the node runs any more, and nobody can be asked there.
+    pub fn machine_is_gone(&self) -> bool {
+        self.unreachable.is_some() || self.other_machine && self.is_unreachable()
+    }
+
+    /// Kubernetes hears nothing of its kubelet. One that says that it isn't ready runs, and so do its pods.
+    fn is_unreachable(&self) -> bool {
+        !self.there || self.ready == "Unknown"
+    }
+}
+
+pub(super) struct RemovePlan {
+    pub(super) notes: Vec<String>,
+    pub(super) steps: Vec<StepDefinition<RemoveContext>>,
+}
+
+pub(super) fn plan(
+    facts: &RemoveFacts,
+    options: &RemoveOptions,
+) -> Result<RemovePlan, StepFailure> {
+    let node = &facts.node;
+    if options.goal == RemoveGoal::Remove {
+        may_be_removed(facts, options)?;
+    }
+    concurrent_maintenance::refuse(&facts.others_at_work, options.despite_others)?;
+    if facts.evict > 0 && facts.others_take_pods == 0 {
+        return Err(StepFailure::new(format!(
+            "{} must be evicted from {node}, but no other node is schedulable",
+            count_of(facts.evict, "pod")
+        ))
+        .hint("check the nodes: kopsrun status"));
+    }
+    let mut notes = vec![format!(
+        "pods: {} to evict, {} to stay (such as DaemonSet and static pods)",
+        facts.evict, facts.stay
+    )];
+    notes.extend(facts.membership.iter().flatten().cloned());
+    notes.extend(facts.others_at_work.iter().cloned());
+    notes.extend(facts.blocked.iter().cloned());
+    if !facts.homeless.is_empty() {
+        notes.push(format!(
+            "no other node has room for the resource requests of these pods, so they will stay Pending: {}",
+            facts.homeless.join(", ")
+        ));
+    }
+    if let Some(cordon) = &facts.cordoned {
+        notes.push(format!("{node} is already cordoned by {cordon}"));
+    }
+    if facts.unreachable.is_some() {
+        notes.push(format!(
+            "{node} is unreachable, and you confirmed that it is powered off (--fenced)"
+        ));
+    }
+    if facts.other_machine {
+        notes.push(format!("a different machine now has the address of {node}"));
+    }
+    let (is_gone, leaves) = (facts.machine_is_gone(), options.goal == RemoveGoal::Remove);
+    let leaves_machine = leaves && facts.in_inventory && !is_gone;
+    let steps = [
+        (true, steps::cordon::step(node)),
+        (!is_gone, steps::evict_pods::step(node)),
+        (is_gone, steps::forget_pods::step(node)),
+        (leaves, steps::volumes::step(node)),
+        (
+            leaves && facts.membership.is_some(),
+            remove_member::step(node),
+        ),
+        (leaves_machine, steps::stop_kubelet::step(node)),
+        (leaves, steps::delete_node::step(node)),
+        (leaves_machine, steps::reset::step(node)),
+    ];
+    let steps = steps
+        .into_iter()
+        .filter_map(|(needed, step)| needed.then_some(step));
+    let steps = steps.collect();
+    Ok(RemovePlan { notes, steps })
+}
+
+fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
+    let node = &facts.node;
+    if facts.plane && facts.other_planes == 0 && !options.replaced {
+        return Err(StepFailure::new(format!(
+            "{node} can't be removed: no other control-plane node has a ready API server"
+        ))
+        .hint("add another control-plane node first: kopsrun add-node NODE"));
+    }
+    if !options.drain.selector.is_empty() {
+        return Err(StepFailure::new(format!(
+            "--pod-selector can't be used here: removing {node} removes all its pods"
+        ))
+        .hint("run the command without --pod-selector"));
+    }
+    if !facts.in_inventory && !facts.is_unreachable() {
+        return Err(StepFailure::new(format!(
+            "{node} is not in the inventory, so its kubelet can't be stopped and would register the node again"
+        ))
+        .hint("add the host to the inventory, or stop its kubelet by hand first"));
+    }
+    if facts.other_machine && !facts.is_unreachable() {
+        return Err(StepFailure::new(format!(
+            "a different machine now has the address of {node}, but the old kubelet still reports to the cluster"
+        ))
+        .hint("if the old machine runs at another address, power it off first")
+        .hint("if it was just powered off, try again in a minute, when Kubernetes has noticed"));
+    }
+    match &facts.unreachable {
+        // Its kubelet speaks to the API server, so the machine runs, whatever anybody says.
+        Some(why) if !facts.is_unreachable() => Err(StepFailure::new(format!(
+            "{node} is still running, but unreachable over SSH: {}",
+            why.message
+        ))
+        .hint("its kubelet would register the node again: fix SSH, or power the machine off")),
+        Some(why) if !options.fenced => Err(StepFailure::new(format!(
+            "{node} is unreachable over SSH: {}",
+            why.message
+        ))
+        .hint("its containers may still write to volumes: power the machine off, then confirm that with --fenced")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

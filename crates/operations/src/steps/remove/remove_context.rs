@@ -1,0 +1,134 @@
+//! What several steps need.
+
+use super::RemoveContext;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::events;
+use crate::facts::machine::read_machine;
+use crate::facts::node;
+use crate::steps::leave::{self, STEP_FILE};
+use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
+use kopsrun_cluster::kube::{Node, is_unreachable};
+use serde_json::json;
+use std::time::Duration;
+
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
+/// Services of a control plane. A worker has the first; the others may be static pods.
+const PLANE: &[&str] = &[
+    "kubelet",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+    "etcd",
+];
+
+/// Whatever they are called, without `.service`.
+pub(super) fn list_etcd_units(instances: &EtcdInstances, with_events: bool) -> Vec<String> {
+    let for_events = events::find_member(instances).filter(|_| with_events);
+    let members = instances.member.iter().chain(for_events);
+    let units = members.filter_map(|one| one.state.supervisor.unit()?.strip_suffix(".service"));
+    // A backslash would mean something to the shell.
+    units
+        .filter(|unit| !unit.contains('\\'))
+        .map(str::to_owned)
+        .collect()
+}
+
+impl RemoveContext {
+    fn parts(&self) -> StepFileRun<'_> {
+        self.cx.step_file(STEP_FILE)
+    }
+
+    /// Run one part of the step file on the machine.
+    pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
+        let kubeconfig = read_machine(self.machine()?).await?.kubelet_kubeconfig();
+        let told = vars([
+            ("node_leaves", json!(self.services())),
+            ("node_leaves_pods", json!(self.static_pods())),
+            ("node_kubeconfig", json!(kubeconfig)),
+        ]);
+        self.parts().run(&self.host, part, told).await
+    }
+
+    pub(super) async fn stop_components(&self) -> Result<(), StepFailure> {
+        leave::stop_components(
+            &self.cx,
+            self.machine()?,
+            self.static_pods(),
+            &self.services(),
+        )
+        .await
+    }
+
+    fn static_pods(&self) -> &[&str] {
+        if self.plane { &PLANE[1..] } else { &[] }
+    }
+
+    /// What ends with the node.
+    pub(super) fn services(&self) -> Vec<&str> {
+        let usual = if self.plane { PLANE } else { &PLANE[..1] };
+        let own = self.etcd_units.iter().map(String::as_str);
+        let own = own.filter(|unit| !usual.contains(unit));
+        usual.iter().copied().chain(own).collect()
+    }
+
+    /// Find what is wrong with the step file while nothing has been changed yet.
+    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
+        if self.remote.is_some() {
+            for part in ["stop-pods", "stop", "start", "reset"] {
+                self.parts().check(&self.host, part, IndexMap::new())?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn node(&self) -> Result<Option<Node>, StepFailure> {
+        Ok(self.kube.node(&self.node).await?)
+    }
+
+    pub(super) fn machine(&self) -> Result<&RemoteHost, StepFailure> {
+        let gone = || StepFailure::new(format!("there is no SSH connection to {}", self.node));
+        self.remote.as_ref().ok_or_else(gone)
+    }
+}
+
+/// Before an undo. An earlier run, or somebody else, may have requested the deletion: the node would take pods and vanish with them.
+pub(super) fn require_no_deletion(node: &Node) -> Result<(), StepFailure> {
+    match node.metadata.deletion_timestamp {
+        Some(_) => Err(finalizer_failure(node::name(node), &finalizers(node))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn finalizers(node: &Node) -> String {
+    let all = node.metadata.finalizers.as_deref();
+    all.unwrap_or_default().join(", ")
+}
+
+pub(super) fn finalizer_failure(node: &str, finalizers: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "the deletion of {node} can't be undone and is waiting for finalizers: {finalizers}"
+    ))
+    .hint("check the log of the Kubernetes controller that owns them")
+    .hint(format!(
+        r#"if that controller no longer exists: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#
+    ))
+}
+
+pub(super) fn already_gone() -> StepCheck {
+    StepCheck::Done("the node no longer exists".to_owned())
+}
+
+/// Looked at again before what can't be taken back: a machine that was off may have been switched on.
+pub(super) async fn require_unreachable(work: &RemoveContext) -> Result<(), StepFailure> {
+    match work.node().await? {
+        Some(node) if !is_unreachable(&node) => Err(StepFailure::new(format!(
+            "the kubelet on {} is reporting again, so its machine is not powered off",
+            work.node
+        ))
+        .hint("power it off or fix SSH, then try again; to check it: kopsrun status")),
+        _ => Ok(()),
+    }
+}

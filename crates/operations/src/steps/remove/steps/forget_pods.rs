@@ -1,0 +1,24 @@
+//! Instead of a drain, where the machine is off.
+
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::steps::remove::RemoveContext;
+use crate::steps::remove::remove_context::require_unreachable;
+
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = format!(
+        "force-delete the pods of the dead machine of {node}, so that their controllers recreate them elsewhere"
+    );
+    StepDefinition::new("forget-pods", super::evict_pods::check, run)
+        .title(format!("Force-delete the pods of {node}"))
+        .sentence(sentence)
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    require_unreachable(work).await?;
+    let survey = work.drain.survey(&work.kube, &work.node).await?;
+    for pod in &survey.evict {
+        work.kube.forget(pod).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! A kubelet that runs would bring its node back.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::steps::remove::RemoveContext;
+use crate::steps::remove::remove_context::require_no_deletion;
+
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = format!(
+        "on {node}: stop and disable the kubelet and any control-plane services, so that the node can't register again"
+    );
+    StepDefinition::new("stop-kubelet", check, run)
+        .title(format!("Stop the Kubernetes services on {node}"))
+        .sentence(sentence)
+        .undo(undo)
+}
+
+pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let services = work.services().join(" ");
+    let script = format!(
+        "systemctl is-active {services}; systemctl is-enabled {services} 2>/dev/null; exit 0"
+    );
+    let output = work.machine()?.script(&script).await?;
+    let words: Vec<&str> = output.split_whitespace().collect();
+    let comes_back = words
+        .iter()
+        .any(|word| matches!(*word, "active" | "activating" | "reloading" | "enabled"));
+    Ok(match comes_back {
+        true => StepCheck::Needed,
+        false => StepCheck::Done("stopped and disabled".to_owned()),
+    })
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    work.stop_components().await
+}
+
+async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
+    match work.node().await {
+        Ok(Some(node)) => require_no_deletion(&node)?,
+        Ok(None) => {
+            return Err(StepFailure::new(format!(
+                "the node {} no longer exists, and its kubelet would register it again",
+                work.node
+            )));
+        }
+        // The API server may be among the services that were stopped.
+        Err(_) => {}
+    }
+    work.run_playbook_tag("start").await?;
+    Ok("the kubelet is running again".to_owned())
+}

@@ -1,0 +1,52 @@
+//! Volumes are detached before the node goes.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::steps::remove::RemoveContext;
+use crate::steps::remove::remove_context::PAUSE;
+use kopsrun_cluster::kube::is_unreachable;
+use std::time::Duration;
+
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = "wait until no volume is attached to the node";
+    StepDefinition::new("volumes", check, run)
+        .title(format!("Wait for volumes to detach from {node}"))
+        .sentence(sentence)
+}
+
+async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let attached = work.kube.attached_volumes(&work.node).await?;
+    if attached.is_empty() {
+        return Ok(StepCheck::Done("no volumes attached".to_owned()));
+    }
+    // Nobody unmounts them there. Kubernetes takes them away by force when the node has gone.
+    if work.node().await?.is_none_or(|node| is_unreachable(&node)) {
+        return Ok(StepCheck::Done(format!(
+            "the kubelet is unreachable: Kubernetes detaches {} a few minutes after the node is deleted",
+            attached.join(", ")
+        )));
+    }
+    Ok(StepCheck::Needed)
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    let look = async || {
+        let attached = work.kube.attached_volumes(&work.node).await?;
+        Ok(match attached.is_empty() {
+            true => Ok(()),
+            false => Err(attached.join(", ")),
+        })
+    };
+    let late = |volumes| {
+        StepFailure::new(format!(
+            "volumes are still attached to {}: {volumes}",
+            work.node
+        ))
+        .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
+    };
+    let limit = Duration::from_secs(work.drain.timeout);
+    work.cx
+        .wait()
+        .until("volumes to detach", (PAUSE, limit), look, late)
+        .await
+}

@@ -1,0 +1,188 @@
+//! A change of all nodes, a few at a time, while what runs on them goes on: the driver of `upgrade` and `patch`.
+
+mod preflight;
+pub(crate) mod steps;
+mod survey_pods;
+
+pub(crate) use survey_pods::{AT_ONCE, survey_pods};
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::hooks::HookFiles;
+use crate::engine::{RunContext, StepFailure, WaitControl};
+use crate::facts::node;
+use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
+use crate::steps::probe_pod::PodProbe;
+use crate::steps::{drain, maintenance_cordon, readiness};
+use futures::future::LocalBoxFuture;
+use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_health::window::WeeklyHours;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What the person asked for, whatever the change is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RollingOptions {
+    /// Hosts of the inventory that are meant.
+    pub hosts: Vec<String>,
+
+    pub drain: drain::DrainSettings,
+    pub budget: DisruptionLimit,
+    pub hooks: HookFiles,
+    /// How old a proven backup may be; none: there needn't be one.
+    pub backup_age: Option<Duration>,
+    /// How long a node is watched at work before the next one.
+    pub soak: Duration,
+    /// Between nodes.
+    pub pause: Duration,
+    /// How long a node may take until it is fit for work.
+    pub ready_timeout: readiness::ReadyTimeout,
+    /// Hours in which a node may be begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<WeeklyHours>,
+    /// URL of a Prometheus, and a query: no node is begun while it has a result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gate: Option<(String, String)>,
+    pub confirm_each: bool,
+    pub despite_others: bool,
+}
+
+/// A machine that is worked on.
+#[derive(Clone)]
+pub(crate) struct RollingTarget {
+    /// In Kubernetes, and in the inventory.
+    pub(crate) name: String,
+    pub(crate) host: String,
+    /// False for a host that only runs etcd.
+    pub(crate) is_node: bool,
+    pub(crate) plane: bool,
+    /// What has to be true of it afterwards.
+    pub(crate) ready: readiness::ReadinessConditions,
+}
+
+pub(crate) fn names(targets: &[RollingTarget]) -> Vec<&str> {
+    targets.iter().map(|target| target.name.as_str()).collect()
+}
+
+pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, StepFailure>>;
+
+/// What is done to the machines. Each call may be repeated.
+pub(crate) trait NodeChange: Send + Sync {
+    /// Brings what is needed to all machines. Changes nothing that runs.
+    fn stage<'a>(&'a self, work: &'a RollingContext) -> ChangeResult<'a, ()>;
+
+    fn is_applied<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool>;
+
+    /// On a node that is drained.
+    fn apply<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()>;
+
+    /// The machine goes out of service, or is back.
+    fn note_service(
+        &self,
+        _work: &RollingContext,
+        _host: &str,
+        _serves: bool,
+    ) -> Result<(), StepFailure> {
+        Ok(())
+    }
+
+    /// It is meant for nodes that don't work.
+    fn is_rollback(&self) -> bool {
+        false
+    }
+
+    /// A hint for hosts on which it failed.
+    fn rollback_hint(&self, _hosts: &[&str]) -> Option<String> {
+        None
+    }
+}
+
+pub(crate) struct RollingContext {
+    pub(crate) command: &'static str,
+    /// Ends the ids of its steps, where a plan has several changes.
+    pub(crate) step_suffix: String,
+    pub(crate) cx: RunContext,
+    pub(crate) kube: KubeClient,
+    pub(crate) options: RollingOptions,
+    pub(crate) change: Arc<dyn NodeChange>,
+    /// Whether a test pod worked before the first node was begun; empty until then.
+    pub(crate) probe_worked: Arc<std::sync::OnceLock<bool>>,
+}
+
+impl RollingContext {
+    fn probe<'a>(&'a self, wait: WaitControl<'a>) -> PodProbe<'a> {
+        PodProbe {
+            site: &self.cx.site,
+            kube: &self.kube,
+            wait,
+        }
+    }
+
+    async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
+        Ok(self
+            .kube
+            .node(name)
+            .await?
+            .is_some_and(|node| maintenance_cordon::is_held(&node)))
+    }
+}
+
+/// What is true when a rolling change was undone.
+pub(crate) const UNDONE: &str = "completed nodes keep the change, the others are unchanged";
+
+/// The nodes that the budget counts: all but those of the hosts `servers`.
+pub(crate) fn budget_nodes(
+    site: &ClusterSite,
+    nodes: &[Node],
+    servers: &[String],
+    waiting: &[RollingTarget],
+) -> Vec<BudgetNode> {
+    let servers = servers
+        .iter()
+        .filter_map(|host| node::find(site, nodes, host));
+    let (servers, waiting): (Vec<&str>, _) = (servers.map(node::name).collect(), names(waiting));
+    nodes
+        .iter()
+        .filter(|node| !servers.contains(&node::name(node)))
+        .map(|node| BudgetNode {
+            name: node::name(node).to_owned(),
+            zone: node::zone(node),
+            serves: drain::takes_pods(node),
+            waits: waiting.contains(&node::name(node)),
+        })
+        .collect()
+}
+
+/// One alone, to see how it goes, unless that `is_tried`; then as many as the budget lets.
+pub(crate) fn worker_waves(
+    mut workers: Vec<BudgetNode>,
+    budget: DisruptionLimit,
+    is_tried: bool,
+) -> Result<Vec<Vec<String>>, StepFailure> {
+    let one = DisruptionLimit {
+        total: BudgetShare::Nodes(1),
+        ..budget
+    };
+    // None when others are out of service: whether the budget bears them is judged below.
+    let first = one.wave(&workers).into_iter().next().filter(|_| !is_tried);
+    for worker in workers
+        .iter_mut()
+        .filter(|worker| Some(&worker.name) == first.as_ref())
+    {
+        (worker.serves, worker.waits) = (true, false);
+    }
+    Ok(first
+        .into_iter()
+        .map(|name| vec![name])
+        .chain(budget.waves(workers)?)
+        .collect())
+}

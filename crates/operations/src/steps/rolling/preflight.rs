@@ -1,0 +1,196 @@
+//! Whether the cluster bears it that a node goes out of service now: looked at before each, because the last one may have gone
+//! badly, and others change things too.
+
+use super::{RollingContext, RollingTarget, budget_nodes};
+use crate::engine::StepFailure;
+use crate::engine::groups;
+use crate::engine::groups::GROUP;
+use crate::facts::concurrent_maintenance;
+use crate::facts::etcd::status;
+use crate::facts::node::{self, api};
+use crate::steps::drain::takes_pods;
+use crate::steps::members;
+use crate::steps::{maintenance_cordon, readiness};
+use jiff::Timestamp;
+use kopsrun_cluster::etcd::quorum::VoterCount;
+use kopsrun_cluster::kube::{Node, taints};
+use std::time::Duration;
+
+/// How long the cluster may take to get well after the last node.
+const SETTLE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl RollingContext {
+    pub(super) async fn can_take_down(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
+        let mut is_begun = true;
+        for target in wave {
+            is_begun &= self.is_held(&target.name).await?;
+        }
+        self.can_go_on(wave, is_begun).await
+    }
+
+    /// A node that would fail the proof afterwards for an older reason, such as a dead kube-proxy, is better left in service.
+    /// One that takes no pods has nothing to lose, and the change may be its repair.
+    pub(super) async fn check_node_works(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+        let (name, host) = (&target.name, &target.host);
+        if !target.is_node || self.change.is_rollback() {
+            return Ok(());
+        }
+        let node = self.kube.node(name).await?;
+        let Some(node) = node.filter(|node| takes_pods(node) && !maintenance_cordon::is_held(node))
+        else {
+            return Ok(());
+        };
+        let (any_version, wait) = (readiness::ReadinessConditions::default(), self.cx.wait());
+        let look = || async {
+            let unmet = readiness::unmet_condition(&self.kube, name, &any_version).await;
+            Ok(unmet
+                .unwrap_or_else(|error| Some(error.message))
+                .map_or(Ok(()), Err))
+        };
+        let mut proof = wait
+            .until(name, (PAUSE, SETTLE), look, StepFailure::new)
+            .await;
+        if proof.is_ok() && self.probe_worked.get() == Some(&true) && self.has_room(&node).await? {
+            proof = self.probe(wait).verify_node(host, SETTLE, Some(true)).await;
+        }
+        proof.map_err(|why| match wait.is_cancelled() {
+            true => why,
+            false => why
+                .hint(format!("{name} was not drained or changed; repair it, or exclude it: --limit 'all:!{host}'"))
+                .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
+                .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host"),
+        })
+    }
+
+    /// A kubelet that is full or under pressure rejects the test pod. The drain will cure that.
+    async fn has_room(&self, node: &Node) -> Result<bool, StepFailure> {
+        let allocatable = node.status.as_ref().and_then(|s| s.allocatable.as_ref());
+        let most = allocatable.and_then(|all| all.get("pods")?.0.parse::<usize>().ok());
+        let pods = self.kube.pods_on(node::name(node), "").await?;
+        Ok(most.is_none_or(|most| pods.len() < most)
+            && !taints(node)
+                .iter()
+                .any(|one| one.key.ends_with("-pressure")))
+    }
+
+    /// Window and gate let what `is_begun` come to its end: a node that is out may be the very reason for an alert. The wave is empty
+    /// for other work than a node's.
+    pub(crate) async fn can_go_on(
+        &self,
+        wave: &[RollingTarget],
+        is_begun: bool,
+    ) -> Result<(), StepFailure> {
+        if let Some(window) = &self.options.window
+            && !is_begun
+            && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
+        {
+            return Err(StepFailure::new("the maintenance window is closed")
+                .hint("run the same command in the next window to continue"));
+        }
+        let look = async || {
+            if let Some((url, query)) = &self.options.gate
+                && !is_begun
+                && let Err(why) = kopsrun_health::prometheus::gate(url, query).await
+            {
+                return Ok(Err(why));
+            }
+            Ok(match self.exceeded_limit(wave).await {
+                Ok(None) => Ok(()),
+                Ok(Some(why)) => Err(why),
+                Err(error) => Err(error.message),
+            })
+        };
+        let late = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
+        self.cx
+            .wait()
+            .until(
+                "the cluster to allow the next step",
+                (PAUSE, SETTLE),
+                look,
+                late,
+            )
+            .await
+    }
+
+    /// What would be too much; none: nothing.
+    async fn exceeded_limit(&self, wave: &[RollingTarget]) -> Result<Option<String>, StepFailure> {
+        // kured may have begun since the plan was made.
+        let others = concurrent_maintenance::find_maintenance(&self.kube, &[]).await?;
+        concurrent_maintenance::refuse(&others, self.options.despite_others)?;
+        if let Some(server) = wave.iter().find(|target| {
+            target.plane || crate::engine::groups::is_member(&self.cx.site, &target.host)
+        }) {
+            let why = self.burden_of_plane(server).await?;
+            if why.is_some() || server.plane || !server.is_node {
+                return Ok(why);
+            }
+        }
+        let all = self.kube.nodes().await?;
+        let members = budget_nodes(&self.cx.site, &all, &groups::planes(&self.cx.site), wave);
+        if self.options.budget.wave(&members).len() == wave.len() {
+            return Ok(None);
+        }
+        let out = members.iter().filter(|member| !member.serves);
+        let out: Vec<&str> = out.map(|member| member.name.as_str()).collect();
+        Ok(Some(format!(
+            "the limit of unavailable nodes is reached; already unavailable: {}",
+            out.join(", ")
+        )))
+    }
+
+    /// Another API server has to serve, and etcd has to bear the loss of a member.
+    async fn burden_of_plane(&self, target: &RollingTarget) -> Result<Option<String>, StepFailure> {
+        let planes = groups::planes(&self.cx.site);
+        let others = || planes.iter().filter(|host| **host != target.host);
+        let mut serves = others().next().is_none();
+        for host in others() {
+            serves = serves || api::answers(&self.cx.site, host).await;
+        }
+        if !serves {
+            return Ok(Some("no other API server is ready".to_owned()));
+        }
+        if (self.cx.site.inventory.group_hosts(GROUP)).is_none_or(|members| members.is_empty()) {
+            return Ok(None);
+        }
+        let (etcd, _) = status::open(&self.cx.site).await?;
+        let view = etcd.cluster_view().await?;
+        let own = members::of_host(&self.cx.site, &view, &target.host);
+        // One that is broken already takes nothing away.
+        Ok(match own.is_some_and(|member| !member.healthy()) {
+            true => None,
+            false => no_loss(view.voters()),
+        })
+    }
+}
+
+/// Why no member may stop for a while now. A single one has nobody to lose.
+fn no_loss(voters: VoterCount) -> Option<String> {
+    (voters.total > 1 && voters.tolerance() < 1).then(|| {
+        format!(
+            "etcd would lose its quorum if a member stopped: {} of {} voters are healthy",
+            voters.healthy, voters.total
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// k0sctl goes from controller to controller when their API servers answer, and doesn't look at etcd.
+    #[test]
+    fn k0sctl_upgrades_a_controller_while_etcd_bears_no_loss() {
+        let bears = |total, healthy| {
+            let learners = 0;
+            let voters = VoterCount {
+                total,
+                healthy,
+                learners,
+            };
+            no_loss(voters).is_none()
+        };
+        assert!(bears(3, 3) && bears(5, 4) && bears(1, 1));
+        assert!(!bears(3, 2) && !bears(2, 2) && !bears(5, 3));
+    }
+}

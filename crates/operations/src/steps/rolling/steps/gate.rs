@@ -1,0 +1,18 @@
+//! Before steps that disturb the cluster and are no wave: they keep to window, gate and kured's lock too.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
+use crate::steps::rolling::RollingContext;
+use std::sync::Arc;
+
+pub(crate) fn step(work: &Arc<RollingContext>) -> SharedStep {
+    StepDefinition::once("gate", run)
+        .title("Check that maintenance may start")
+        .sentence("check the maintenance window, the Prometheus gate and kured's lock")
+        .bind_context(work)
+}
+
+async fn run(work: &RollingContext) -> Result<String, StepFailure> {
+    work.can_go_on(&[], false).await?;
+    Ok("checks passed".to_owned())
+}

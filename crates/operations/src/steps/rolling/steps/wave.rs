@@ -1,0 +1,261 @@
+//! The step for nodes that are worked on together: out of service, changed, proven, back in service.
+
+use crate::engine::hooks::{HookMoment, HookVariables};
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::node::api;
+use crate::steps::rolling::{RollingContext, RollingTarget, names};
+use crate::steps::{drain, maintenance_cordon, readiness};
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// How far this run has come with a node that isn't done, for taking it back.
+#[derive(Clone)]
+enum NodeProgress {
+    Held,
+    /// Its software isn't what it was; why it isn't as it should be.
+    Changed(String),
+}
+
+struct NodeWave {
+    id: String,
+    work: Arc<RollingContext>,
+    targets: Vec<RollingTarget>,
+    /// By host.
+    half_way: Mutex<BTreeMap<String, NodeProgress>>,
+}
+
+/// `what` happens between drain and uncordon. What is wrong with the hooks is found now.
+pub(crate) fn step(
+    work: &Arc<RollingContext>,
+    targets: Vec<RollingTarget>,
+    title: String,
+    what: &str,
+) -> Result<SharedStep, StepFailure> {
+    let names = names(&targets);
+    let sentence = match targets.iter().any(|target| target.is_node) {
+        true => format!(
+            "{}: cordon, drain, {what}, wait until healthy, uncordon",
+            names.join(", ")
+        ),
+        false => format!("{}: {what}", names.join(", ")),
+    };
+    let wave = NodeWave {
+        id: format!("{}-{}{}", work.command, names.join("+"), work.step_suffix),
+        work: Arc::clone(work),
+        targets,
+        half_way: Mutex::default(),
+    };
+    if let Some(first) = wave.targets.first() {
+        let hooks = &work.options.hooks;
+        hooks.check(&work.cx, wave.hook_variables(first))?;
+    }
+    Ok(StepDefinition::new(&wave.id, check, run)
+        .title(title)
+        .sentence(sentence)
+        .undo(undo)
+        .undo_only_if(|wave| !wave.lock_progress().is_empty())
+        .bind_context(&Arc::new(wave)))
+}
+
+impl RollingContext {
+    /// Ctrl-C shortens it.
+    async fn sleep(&self, time: Duration, what: &str) {
+        self.cx.wait().begin(what).pause(time, "").await.ok();
+    }
+
+    async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
+        maintenance_cordon::cordon_for_run(
+            &self.kube,
+            name,
+            &maintenance_cordon::mark(&self.cx.run),
+        )
+        .await
+    }
+}
+
+async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
+    let work = &*wave.work;
+    for target in &wave.targets {
+        let is_out = match target.is_node {
+            true => {
+                work.is_held(&target.name).await?
+                    || readiness::unmet_condition(&work.kube, &target.name, &target.ready)
+                        .await?
+                        .is_some()
+            }
+            false => wave.lock_progress().contains_key(&target.host),
+        };
+        if is_out || !work.change.is_applied(work, target).await? {
+            return Ok(StepCheck::Needed);
+        }
+    }
+    wave.lock_progress().clear();
+    Ok(StepCheck::Done("healthy".to_owned()))
+}
+
+/// One node that fails doesn't stop the others in the middle.
+async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
+    let work = &wave.work;
+    if work.probe_worked.get().is_some() && !work.options.pause.is_zero() {
+        work.sleep(work.options.pause, "the pause before the next node to end")
+            .await;
+    }
+    let question = format!("Continue with {}?", names(&wave.targets).join(", "));
+    if work.options.confirm_each && !work.cx.site.confirm(question, Vec::new()).await {
+        work.cx.stop.cancel();
+    }
+    if work.cx.stop.is_cancelled() {
+        return Err(StepFailure::stopped_by_operator());
+    }
+    work.can_take_down(&wave.targets).await?;
+    if work.probe_worked.get().is_none() {
+        let works = work.probe(work.cx.wait()).works_on_other_nodes().await;
+        work.probe_worked.get_or_init(|| works);
+    }
+    for target in &wave.targets {
+        work.check_node_works(target).await?;
+    }
+    // Those checks may have taken minutes.
+    work.can_take_down(&wave.targets).await?;
+    let each = wave.targets.iter().map(|target| async {
+        let result = wave.change_node(target).await;
+        let mut half_way = wave.lock_progress();
+        match (&result, half_way.get_mut(&target.host)) {
+            (Ok(()), _) => drop(half_way.remove(&target.host)),
+            (Err(failure), Some(NodeProgress::Changed(why))) => why.clone_from(&failure.message),
+            _ => {}
+        }
+        result
+    });
+    join_all(each).await.into_iter().collect()
+}
+
+/// Nodes whose software is the old one are in service again. The others wait for a decision.
+async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
+    let (work, half_way) = (&*wave.work, wave.lock_progress().clone());
+    let (mut released, mut stuck, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
+    for target in &wave.targets {
+        match half_way.get(&target.host) {
+            Some(NodeProgress::Held) => {
+                released.push(maintenance_cordon::release(&work.kube, &target.name).await?);
+                work.change.note_service(work, &target.host, true)?;
+            }
+            Some(NodeProgress::Changed(why)) => {
+                stuck.push(target.host.as_str());
+                reasons.push(format!("{}: {why}", target.name));
+            }
+            None => {}
+        }
+    }
+    if stuck.is_empty() {
+        return Ok(released.join("; "));
+    }
+    let failure = StepFailure::new(format!(
+        "software may already have been changed on a node that then failed: {}",
+        reasons.join("; ")
+    ));
+    Err(work
+        .change
+        .rollback_hint(&stuck)
+        .into_iter()
+        .fold(failure, StepFailure::hint))
+}
+
+impl NodeWave {
+    fn lock_progress(&self) -> MutexGuard<'_, BTreeMap<String, NodeProgress>> {
+        self.half_way.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn hook_variables<'a>(&'a self, target: &'a RollingTarget) -> HookVariables<'a> {
+        HookVariables {
+            operation: self.work.command,
+            host: &target.host,
+            step: &self.id,
+        }
+    }
+
+    async fn hook(&self, moment: HookMoment, target: &RollingTarget) -> Result<(), StepFailure> {
+        let work = &self.work;
+        work.options
+            .hooks
+            .run(moment, &work.cx, self.hook_variables(target))
+            .await
+    }
+
+    /// All of it, however far an earlier run came: what Kubernetes says of a node is old when its kubelet is silent.
+    async fn change_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+        let (work, name, host) = (&*self.work, &target.name, &target.host);
+        // One that an earlier run has left out of service may be half changed: it stays out when this run gives up.
+        if target.is_node && !work.is_held(name).await? {
+            self.lock_progress()
+                .insert(host.clone(), NodeProgress::Held);
+        }
+        self.hook(HookMoment::Before, target).await?;
+        work.change.note_service(work, host, false)?;
+        let mut ready = target.ready.clone();
+        if target.is_node {
+            work.cordon(name).await?;
+            drain::drain(&work.kube, name, &work.options.drain, work.cx.wait()).await?;
+            ready.heartbeat = work.kube.heartbeat(name).await?;
+        }
+        self.lock_progress()
+            .insert(host.clone(), NodeProgress::Changed(String::new()));
+        work.change.apply(work, target).await?;
+        self.wait_until_fit(target, &ready).await?;
+        if target.is_node {
+            work.probe(work.cx.wait().uninterruptible())
+                .verify_node(
+                    host,
+                    work.options.ready_timeout.0,
+                    work.probe_worked.get().copied(),
+                )
+                .await?;
+        }
+        self.hook(HookMoment::After, target).await?;
+        if target.is_node {
+            maintenance_cordon::release(&work.kube, name).await?;
+        }
+        work.change.note_service(work, host, true)?;
+        if work.options.soak.is_zero() {
+            return Ok(());
+        }
+        work.sleep(
+            work.options.soak,
+            &format!("the soak time of {name} to end"),
+        )
+        .await;
+        let fit = self.wait_until_fit(target, &ready).await;
+        if fit.is_err() && target.is_node {
+            work.cordon(name).await?;
+            work.change.note_service(work, host, false)?;
+        }
+        fit
+    }
+
+    /// What was begun is brought to its end, also when the operator stops the run.
+    async fn wait_until_fit(
+        &self,
+        target: &RollingTarget,
+        ready: &readiness::ReadinessConditions,
+    ) -> Result<(), StepFailure> {
+        let work = &self.work;
+        let (wait, limit) = (
+            work.cx.wait().uninterruptible(),
+            work.options.ready_timeout.0,
+        );
+        if target.plane {
+            api::wait_for_apiserver(&work.cx.site, &target.host, limit, wait).await?;
+        }
+        if target.is_node {
+            readiness::wait(&work.kube, &target.name, ready, limit, wait).await?;
+        }
+        // A new kubelet starts static pods again, some seconds after its node is ready.
+        if target.plane {
+            api::wait_for_apiserver(&work.cx.site, &target.host, limit, wait).await?;
+        }
+        Ok(())
+    }
+}

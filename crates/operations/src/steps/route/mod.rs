@@ -1,0 +1,6 @@
+//! The steps that move clients from one API server to another.
+
+pub(crate) mod balancers;
+pub(crate) mod keepalived_peers;
+pub(crate) mod move_endpoint;
+pub(crate) mod virtual_address;

@@ -1,0 +1,83 @@
+//! Starts and stops the control plane of a host, whoever runs it: systemd or the kubelet.
+
+use crate::engine::{StepFailure, WaitControl};
+use crate::facts::control_plane::{list_stopped, why_not_serving};
+use crate::facts::machine::read_machine;
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSignal};
+use std::time::Duration;
+
+/// How long a part may take to be there again: a kubelet waits up to five minutes before it tries a pod once more.
+pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
+
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Starts what systemd should run. Static pods are the kubelet's.
+pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> {
+    for component in list_stopped(&read_machine(remote).await?) {
+        if let Some(unit) = component.supervisor.unit() {
+            remote.control_unit("start", unit).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the static pods whose manifests were moved aside: their kubelet may be down, or may not stop pods (see the role `etcd_service`).
+/// An API server without etcd only exits on SIGKILL, which is safe for all but etcd: they are stateless.
+pub(crate) async fn stop_disabled_pods(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<(), StepFailure> {
+    for pod in &machine.components {
+        if !pod.is_pod() || pod.is_enabled {
+            continue;
+        }
+        let signal = match pod.kind {
+            ComponentKind::Etcd => ProcessSignal::Term,
+            _ => ProcessSignal::Kill,
+        };
+        let unsupervised = machine.unsupervised.iter().filter(|one| pod.may_own(one));
+        let pids = pod.process.iter().chain(unsupervised).map(|one| one.pid);
+        for pid in Vec::from_iter(pids) {
+            remote.signal_process(pid, signal).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Start what should run and doesn't, and wait until it is at work.
+pub(crate) async fn start_and_wait(
+    remote: &RemoteHost,
+    limit: Duration,
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    start_units(remote).await?;
+    let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
+    let late = |why| {
+        StepFailure::new(format!(
+            "{}: {why} (waited {} s)",
+            remote.name,
+            limit.as_secs()
+        ))
+        .hint("check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet")
+    };
+    wait.until(
+        &format!("the control plane of {}", remote.name),
+        (PAUSE, limit),
+        look,
+        late,
+    )
+    .await
+}
+
+/// Start the control planes of all hosts, and wait until they are at work.
+pub(crate) async fn start_control_planes(
+    remotes: &[RemoteHost],
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    let serve = remotes
+        .iter()
+        .map(|remote| start_and_wait(remote, START_LIMIT, wait));
+    join_all(serve).await.into_iter().collect()
+}

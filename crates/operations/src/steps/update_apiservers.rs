@@ -1,0 +1,277 @@
+//! The members of etcd that API servers know: their flag `--etcd-servers` follows the member list, one API server at a time. All at once
+//! would be an outage (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{groups, host_files};
+use crate::facts::machine::read_machine;
+use crate::facts::node::api;
+use crate::facts::urls;
+use crate::wording::count_of;
+use indexmap::IndexMap;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::{EtcdCluster, RemoteHost};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const FLAG: &str = "--etcd-servers=";
+/// In `--etcd-servers-overrides`, where semicolons part the servers of one resource.
+const EVENTS: &str = "/events#";
+const SERVES: Duration = Duration::from_secs(180);
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub(crate) struct UpdateApiServers {
+    pub(crate) cx: RunContext,
+    pub(crate) etcd: Arc<EtcdCluster>,
+    /// Where its members change too.
+    pub(crate) events: Option<Arc<EtcdCluster>>,
+    /// A host that is none of the control plane when it is over, and one that has become one.
+    pub(crate) without: Option<String>,
+    pub(crate) with: Option<String>,
+}
+
+/// Client URLs of the voters. An empty list is left as the API servers have it.
+struct EtcdServers {
+    main: BTreeSet<String>,
+    events: BTreeSet<String>,
+}
+
+/// The text with the members that there are; none: it names them already, or only the member of its own host.
+fn rewrite_etcd_servers(text: &str, members: &EtcdServers) -> Option<String> {
+    let main = rewrite_list(text, (FLAG, ','), &members.main);
+    rewrite_list(
+        main.as_deref().unwrap_or(text),
+        (EVENTS, ';'),
+        &members.events,
+    )
+    .or(main)
+}
+
+fn rewrite_list(
+    text: &str,
+    (prefix, separator): (&str, char),
+    members: &BTreeSet<String>,
+) -> Option<String> {
+    let at = text.find(prefix)? + prefix.len();
+    let ends =
+        |c: char| c != separator && (c.is_whitespace() || matches!(c, '"' | '\'' | '\\' | ','));
+    let length = text[at..].find(ends).unwrap_or(text.len() - at);
+    let now: BTreeSet<String> = text[at..at + length]
+        .split(separator)
+        .map(str::to_owned)
+        .collect();
+    let local = |url: &String| urls::is_local(url);
+    if members.is_empty() || now == *members || now.iter().all(local) {
+        return None;
+    }
+    let list: Vec<&str> = members.iter().map(String::as_str).collect();
+    let list = list.join(",").replace(',', &separator.to_string());
+    Some([&text[..at], &list, &text[at + length..]].concat())
+}
+
+async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, StepFailure> {
+    let members = etcd.members().await?.into_iter();
+    let voters = members.filter(|m| !m.learner && m.has_started());
+    Ok(voters
+        .filter_map(|m| m.client_urls.into_iter().next())
+        .collect())
+}
+
+/// A file of an API server as it should be.
+struct ApiServerEdit {
+    remote: RemoteHost,
+    path: String,
+    content: HostFile,
+    text: String,
+    /// None: a kubelet sees by itself that a manifest has changed.
+    unit: Option<String>,
+}
+
+/// The arguments with which API servers run now, a line each.
+fn list_arguments(machine: &MachineModel) -> String {
+    let servers = machine.instances(ComponentKind::ApiServer);
+    let running = servers.filter_map(|one| one.process.as_ref());
+    running
+        .map(|process| process.argv.join(" ") + "\n")
+        .collect()
+}
+
+/// An API server runs that was started when the members were others.
+fn is_behind(running: &str, members: &EtcdServers) -> bool {
+    running
+        .lines()
+        .any(|line| rewrite_etcd_servers(line, members).is_some())
+}
+
+impl UpdateApiServers {
+    pub(crate) fn step(self) -> SharedStep {
+        StepDefinition::new("etcd-servers", Self::check_servers, Self::point)
+            .title("Update --etcd-servers on the API servers")
+            .sentence("set --etcd-servers to the current members and restart one API server at a time, waiting until each is ready")
+            .bind_context(&Arc::new(self))
+    }
+
+    fn planes(&self) -> Vec<String> {
+        let mut all = groups::planes(&self.cx.site);
+        if let Some(with) = self.with.as_ref().filter(|host| !all.contains(host)) {
+            all.push(with.clone());
+        }
+        all.retain(|host| Some(host) != self.without.as_ref());
+        all
+    }
+
+    async fn members(&self) -> Result<EtcdServers, StepFailure> {
+        Ok(EtcdServers {
+            main: list_client_urls(&self.etcd).await?,
+            events: match &self.events {
+                Some(events) => list_client_urls(events).await?,
+                None => BTreeSet::new(),
+            },
+        })
+    }
+
+    /// The file of this host that names others.
+    async fn outdated_file(
+        &self,
+        host: &str,
+        members: &EtcdServers,
+    ) -> Result<Option<ApiServerEdit>, StepFailure> {
+        let remote = self.cx.site.host(host).await?;
+        let machine = read_machine(&remote).await?;
+        let Some(server) = machine
+            .component(ComponentKind::ApiServer)
+            .filter(|one| one.is_in_use())
+        else {
+            return Ok(None);
+        };
+        // A later file overrides an earlier one.
+        let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
+            return Ok(None);
+        };
+        // A run that was killed may have written the file and not seen the new one start.
+        let is_old = is_behind(&list_arguments(&machine), members);
+        let Some(text) = rewrite_etcd_servers(text, members).or(is_old.then(|| text.clone()))
+        else {
+            return Ok(None);
+        };
+        let content = host_files::files(&remote, &[path]).await?.remove(path);
+        Ok(content.map(|content| ApiServerEdit {
+            remote,
+            path: path.clone(),
+            content,
+            text,
+            unit: server.supervisor.unit().map(str::to_owned),
+        }))
+    }
+
+    async fn check_servers(&self) -> Result<StepCheck, StepFailure> {
+        let members = self.members().await?;
+        for host in self.planes() {
+            // One that can't be entered can't be told anything either.
+            if let Ok(Some(_)) = self.outdated_file(&host, &members).await {
+                return Ok(StepCheck::Needed);
+            }
+        }
+        Ok(StepCheck::Done(format!(
+            "up to date ({})",
+            count_of(members.main.len(), "member")
+        )))
+    }
+
+    async fn point(&self) -> Result<(), StepFailure> {
+        let members = self.members().await?;
+        for host in self.planes() {
+            let Ok(Some(ApiServerEdit {
+                remote,
+                path,
+                content,
+                text,
+                unit,
+            })) = self.outdated_file(&host, &members).await
+            else {
+                continue;
+            };
+            let [mode, owner, group] = &content.rights();
+            remote
+                .write(&path, text.as_bytes(), [mode, owner, group], false)
+                .await?;
+            if let Some(unit) = unit {
+                let args = json!({ "name": unit, "state": "restarted", "daemon_reload": true });
+                remote
+                    .run(remote.task("systemd", args), IndexMap::new())
+                    .await?;
+            }
+            self.wait_for_restart(&remote, &members).await?;
+            api::wait_for_apiserver(&self.cx.site, &host, SERVES, self.cx.wait()).await?;
+        }
+        Ok(())
+    }
+
+    /// Until then the old one answers that it is ready.
+    async fn wait_for_restart(
+        &self,
+        remote: &RemoteHost,
+        members: &EtcdServers,
+    ) -> Result<(), StepFailure> {
+        let look = async || {
+            let running = list_arguments(&read_machine(remote).await?);
+            let new = !running.trim().is_empty() && !is_behind(&running, members);
+            Ok(new.then_some(()).ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "the API server on {} didn't start with the new --etcd-servers within {} s",
+                remote.name,
+                SERVES.as_secs()
+            ))
+            .hint("read the logs on that host: journalctl -u kubelet -u kube-apiserver")
+        };
+        self.cx
+            .wait()
+            .until(
+                &format!("the API server on {} to restart", remote.name),
+                (PAUSE, SERVES),
+                look,
+                late,
+            )
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn api_servers_follow_the_member_list() {
+        let list = |all: &[u8], port: u16| {
+            all.iter()
+                .map(|n| format!("https://10.0.0.{n}:{port}"))
+                .collect()
+        };
+        let urls = |all: &[u8]| EtcdServers {
+            main: list(all, 2379),
+            events: list(all, 2383),
+        };
+        let unit =
+            "ExecStart=/x --etcd-servers=https://10.0.0.1:2379,https://10.0.0.2:2379 --v=2\n";
+        let now = rewrite_etcd_servers(unit, &urls(&[1, 3])).expect("a change");
+        assert_eq!(now, unit.replace("10.0.0.2", "10.0.0.3"));
+        assert_eq!(rewrite_etcd_servers(unit, &urls(&[1, 2])), None);
+        let overrides = "--etcd-servers-overrides=/events#https://10.0.0.1:2383;https://10.0.0.2:2383,/leases#https://10.0.0.7:2379";
+        let both = format!("{unit}{overrides}");
+        let now = rewrite_etcd_servers(&both, &urls(&[1, 3])).expect("a change");
+        assert_eq!(now, both.replace("10.0.0.2", "10.0.0.3"));
+        let manifest = "    - --etcd-servers=https://127.0.0.1:2379\n";
+        assert_eq!(
+            rewrite_etcd_servers(manifest, &urls(&[1, 2])),
+            None,
+            "its own member is enough for it"
+        );
+        assert_eq!(rewrite_etcd_servers("no flag", &urls(&[1])), None);
+        assert_eq!(rewrite_etcd_servers(unit, &urls(&[])), None);
+    }
+}

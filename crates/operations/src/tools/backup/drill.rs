@@ -1,0 +1,251 @@
+//! `backup drill`: a throwaway etcd is started from a set and asked; only then the set is VERIFIED.
+
+use super::drill_api_server::ApiServerDrill;
+pub(crate) use super::drill_host::place;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::cluster_identity;
+use crate::tools::backup::{backup_locations, snapshot};
+use crate::wording::count_of;
+use jiff::Timestamp;
+use kopsrun_backup::manifest::{SetGap, SnapshotManifest};
+use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification, UnpackDirectory};
+use kopsrun_cluster::etcd::temporary_etcd::{
+    EtcdVersion, TemporaryEtcdError, TemporaryEtcdHost, TrialResult,
+};
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use std::path::PathBuf;
+use std::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Where etcd is taken from: this machine's operator has put it there. Else a node runs its own.
+#[derive(Debug, Clone, Default)]
+pub struct DrillPrograms {
+    /// An image on the nodes that has them.
+    pub image: Option<String>,
+    /// Directories of the controller: the one that was configured, then those of PATH.
+    pub configured: Option<PathBuf>,
+    pub path: Vec<PathBuf>,
+    /// Of a node's programs, only this version.
+    pub release: Option<EtcdVersion>,
+}
+
+/// How much a drill checks.
+#[derive(Clone, Copy)]
+pub enum DrillDepth<'a> {
+    /// For an operation that goes on with the same nodes: they have the keys of the Secrets, and nobody should wait.
+    EtcdData,
+    /// An API server must also read the objects. The token stops that.
+    ApiServer(&'a CancellationToken),
+}
+
+/// The newest set with a snapshot that may be of this cluster: here, else in a store.
+pub async fn newest(
+    site: &ClusterSite,
+    sink: &dyn EventSink,
+) -> Result<Option<BackupSet>, StepFailure> {
+    let meant = cluster_identity::expected_cluster(site).await?;
+    let ours = |set: &BackupSet| {
+        meant
+            .as_ref()
+            .is_none_or(|meant| cluster_identity::check_same_cluster(set, meant).is_ok())
+    };
+    let wanted = |set: &BackupSet| set.manifest.snapshot.is_some() && ours(set);
+    backup_locations::newest(&site.places(), &wanted, sink).await
+}
+
+/// The drill inside an operation.
+pub async fn drill(
+    site: &ClusterSite,
+    set: &BackupSet,
+    wanted: &DrillPrograms,
+    sink: &dyn EventSink,
+) -> Result<DrillVerification, StepFailure> {
+    verify_set(site, set, (wanted, DrillDepth::EtcdData), sink).await
+}
+
+/// Start etcd from the set and compare what it serves. A set that fails loses the proof that it had.
+pub async fn verify_set(
+    site: &ClusterSite,
+    set: &BackupSet,
+    (wanted, depth): (&DrillPrograms, DrillDepth<'_>),
+    sink: &dyn EventSink,
+) -> Result<DrillVerification, StepFailure> {
+    let told = set
+        .manifest
+        .snapshot
+        .as_ref()
+        .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
+    verify_files(site, set).await?;
+    match cluster_identity::expected_cluster(site).await? {
+        Some(seen) => cluster_identity::check_same_cluster(set, &seen).map_err(|why| {
+            StepFailure::new(format!("it belongs to another cluster: {why}"))
+                .hint("run the drill with the inventory of that cluster")
+        })?,
+        None => note(
+            sink,
+            MessageLevel::Warning,
+            "can't check that the set belongs to this cluster: the cluster is unreachable and unknown to this controller".to_owned(),
+        ),
+    }
+    let of = EtcdVersion::parse(&told.etcd_version).ok_or_else(|| {
+        StepFailure::new(format!(
+            "the backup set has an invalid etcd version: '{}'",
+            told.etcd_version
+        ))
+    })?;
+    let place = place(site, of, wanted, None, sink).await?;
+    let version = place.version();
+    note(
+        sink,
+        MessageLevel::Info,
+        format!("starting a temporary etcd {version} from {place}"),
+    );
+    match serve(site, (set, told), place, (wanted, depth), sink).await {
+        Ok((seconds, hash_compared, api_server)) => {
+            let mark = DrillVerification {
+                at: Timestamp::now(),
+                manifest_sha256: set.manifest_sha256()?,
+                etcd_version: version.to_string(),
+                revision: told.summary.revision,
+                keys: told.summary.keys,
+                hash_compared,
+                seconds,
+                api_server,
+                // It has its own date, and the files are the same.
+                recovery: set.mark().and_then(|earlier| earlier.recovery),
+            };
+            set.set_mark(&mark)?;
+            backup_locations::sync_verification(&site.places(), set, sink).await;
+            Ok(mark)
+        }
+        Err(why) if matches!(depth, DrillDepth::ApiServer(stop) if stop.is_cancelled()) => Err(why),
+        Err(why) => {
+            set.revoke()?;
+            backup_locations::sync_verification(&site.places(), set, sink).await;
+            Err(why)
+        }
+    }
+}
+
+/// Every file of the set is what the manifest says, the archives of nodes too: a cluster isn't restored from etcd alone.
+async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFailure> {
+    let (of, keys) = (set.clone(), site.backup_keys.clone());
+    let verdict = tokio::task::spawn_blocking(move || snapshot::verify(&of, &keys))
+        .await
+        .map_err(|error| StepFailure::new(error.to_string()))?;
+    match verdict.wrong.as_slice() {
+        [] => Ok(()),
+        wrong => Err(StepFailure::new(wrong.join("; "))),
+    }
+}
+
+pub(super) const ETCD_ONLY_HINT: &str =
+    "if the nodes still have the keys, verify only etcd's data: kopsrun backup drill --etcd-only";
+
+fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
+    let mut gaps = set.manifest.gaps.iter();
+    match gaps.find(|gap| matches!(gap, SetGap::Key { .. })) {
+        None => Ok(()),
+        Some(gap) => Err(StepFailure::new(gap.to_string()).hint(
+            "check --encryption-provider-config of the API servers, then take a new set: kopsrun backup create",
+        ).hint(ETCD_ONLY_HINT)),
+    }
+}
+
+/// Start it, compare, and say how long it took until it served, whether hashes were compared, and what an API server read.
+async fn serve(
+    site: &ClusterSite,
+    (set, told): (&BackupSet, &SnapshotManifest),
+    place: TemporaryEtcdHost,
+    (programs, depth): (&DrillPrograms, DrillDepth<'_>),
+    sink: &dyn EventSink,
+) -> Result<(f64, bool, Option<ApiServerReads>), StepFailure> {
+    let version = place.version();
+    let begin = Instant::now();
+    let (of, name, keys) = (set.clone(), told.file.clone(), site.backup_keys.clone());
+    let opened = tokio::task::spawn_blocking(move || of.open(&name, &keys))
+        .await
+        .map_err(|error| StepFailure::new(error.to_string()))??;
+    let scratch = UnpackDirectory::new(&site.backups)?;
+    let failed = |error: &dyn std::fmt::Display| {
+        StepFailure::new(format!(
+            "etcd can't be restored from the backup set: {error}"
+        ))
+    };
+    let mut etcd = place
+        .start(opened.path(), scratch.path())
+        .await
+        .map_err(|error| failed(&error))?;
+    let seconds = begin.elapsed().as_secs_f64();
+    let checked = async {
+        let compared = compare(&mut etcd, told, version).await?;
+        let DrillDepth::ApiServer(stop) = depth else {
+            return Ok((seconds, compared, None));
+        };
+        check_key_names(set)?;
+        // After the comparison: an API server writes.
+        let api_server = ApiServerDrill {
+            site,
+            set,
+            snapshot: told,
+            file: opened.path(),
+            scratch: scratch.path(),
+            programs,
+            sink,
+            stop,
+        };
+        Ok((seconds, compared, Box::pin(api_server.run(&etcd)).await?))
+    };
+    let checked = checked.await;
+    etcd.stop().await;
+    checked
+}
+
+/// The same revision, the same number of keys, the same hash as the member had. False: there is no hash to compare with.
+async fn compare(
+    etcd: &mut TrialResult,
+    told: &SnapshotManifest,
+    version: EtcdVersion,
+) -> Result<bool, StepFailure> {
+    let asked = |error: TemporaryEtcdError| StepFailure::new(error.to_string());
+    let (revision, keys) = etcd.count().await.map_err(asked)?;
+    // An etcd without any key is at revision 1, and there is no pair in the snapshot that says so.
+    if (revision, keys) != (told.summary.revision.max(1), told.summary.keys) {
+        return Err(StepFailure::new(format!(
+            "the restored etcd has {} at revision {revision}, but the backup set has {} at revision {}",
+            count_of(keys, "key"),
+            told.summary.keys,
+            told.summary.revision
+        )));
+    }
+    let same_minor =
+        EtcdVersion::parse(&told.etcd_version).is_some_and(|v| v.minor == version.minor);
+    let Some(then) = told.hash_kv.filter(|_| same_minor) else {
+        return Ok(false);
+    };
+    let (mut hash, mut begin) = etcd.hash_kv(then.revision).await.map_err(asked)?;
+    if begin < then.compact_revision {
+        // The member had forgotten some of its history between the snapshot and the hash.
+        etcd.compact(then.compact_revision).await.map_err(asked)?;
+        (hash, begin) = etcd.hash_kv(then.revision).await.map_err(asked)?;
+    }
+    if begin != then.compact_revision {
+        return Ok(false);
+    }
+    match hash == then.hash {
+        true => Ok(true),
+        false => Err(StepFailure::new(format!(
+            "the restored data differs: the hash at revision {} is {hash}, but etcd member {} had {}",
+            then.revision, told.member, then.hash
+        ))),
+    }
+}
+
+pub(super) fn note(sink: &dyn EventSink, level: MessageLevel, text: String) {
+    sink.emit(RunEvent::Note {
+        level,
+        text,
+        host: None,
+    });
+}

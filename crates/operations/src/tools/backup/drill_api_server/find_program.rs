@@ -1,0 +1,94 @@
+//! A kube-apiserver of the set's version. A node's program runs only on that node.
+
+use crate::tools::backup::drill::DrillPrograms;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::layout::PROGRAM_DIRECTORIES;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::{RemoteHost, quote};
+use std::process::Stdio;
+use tokio::process::Command;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ApiServerProgram {
+    pub(super) path: String,
+    pub(super) version: EtcdVersion,
+}
+
+impl ApiServerProgram {
+    pub(super) async fn find_on_controller(
+        programs: &DrillPrograms,
+        of_set: Option<EtcdVersion>,
+    ) -> Option<Self> {
+        let mut found = Vec::new();
+        for directory in programs.configured.iter().chain(&programs.path) {
+            let path = std::path::absolute(directory.join("kube-apiserver")).ok()?;
+            let mut command = Command::new(&path);
+            command.arg("--version").env_clear().stdin(Stdio::null());
+            if let Ok(output) = command.output().await
+                && let Some(version) = EtcdVersion::parse(&String::from_utf8_lossy(&output.stdout))
+            {
+                let path = path.to_string_lossy().into_owned();
+                found.push(Self { path, version });
+            }
+        }
+        choose_program(found, of_set)
+    }
+
+    pub(super) async fn find_on_node(
+        remote: &RemoteHost,
+        of_set: Option<EtcdVersion>,
+    ) -> Option<Self> {
+        // The one that a supervisor has, which may be in a container, then those that root has installed.
+        let machine = MachineModel::read(remote).await.ok()?;
+        let own = machine
+            .instances(ComponentKind::ApiServer)
+            .filter_map(ComponentState::program_on_host);
+        let installed = PROGRAM_DIRECTORIES.map(|directory| format!("{directory}/kube-apiserver"));
+        let paths: Vec<String> = own.chain(installed).map(|path| quote(&path)).collect();
+        let script = format!(
+            r#"for p in {}; do [ ! -x "$p" ] || echo "$p" $("$p" --version 2>/dev/null); done"#,
+            paths.join(" ")
+        );
+        let listed = remote.script(&script).await.ok()?;
+        let found = listed.lines().filter_map(|line| {
+            let (path, version) = line.split_once(' ')?;
+            Some(Self {
+                path: path.to_owned(),
+                version: EtcdVersion::parse(version)?,
+            })
+        });
+        choose_program(found.collect(), of_set)
+    }
+}
+
+/// The set's version, else another patch release of it. Where the set names none, the first: that is the one in use.
+fn choose_program(
+    found: Vec<ApiServerProgram>,
+    of_set: Option<EtcdVersion>,
+) -> Option<ApiServerProgram> {
+    let minor = |version: EtcdVersion| (version.major, version.minor);
+    found
+        .into_iter()
+        .filter(|one| of_set.is_none_or(|version| minor(version) == minor(one.version)))
+        .min_by_key(|one| Some(one.version) != of_set)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_minor_version_of_the_set_will_do() {
+        let choose = |of_set: &str| {
+            let found = ["1.35.2", "1.34.9", "1.34.3"].map(|version| ApiServerProgram {
+                path: version.to_owned(),
+                version: EtcdVersion::parse(version).expect("a version"),
+            });
+            choose_program(found.into(), EtcdVersion::parse(of_set)).map(|one| one.path)
+        };
+        assert_eq!(choose("v1.34.3").as_deref(), Some("1.34.3"));
+        assert_eq!(choose("v1.34.1").as_deref(), Some("1.34.9"));
+        assert_eq!(choose("v1.33.4"), None);
+        assert_eq!(choose("").as_deref(), Some("1.35.2"));
+    }
+}

@@ -1,0 +1,212 @@
+//! The second part of a drill: a real API server beside the temporary etcd reads what a restored cluster would need.
+//!
+//! It runs on the controller only with the operator's own program. Otherwise it runs on a control-plane node: no other host may get
+//! the encryption keys.
+
+mod credentials;
+mod encryption_config;
+mod etcd_directory;
+mod find_program;
+mod launch;
+mod read_objects;
+
+use super::drill::{DrillPrograms, note};
+use super::drill_host;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
+use etcd_directory::EtcdDirectory;
+use find_program::ApiServerProgram;
+use futures::future::join_all;
+use kopsrun_backup::manifest::SnapshotManifest;
+use kopsrun_backup::{ApiServerReads, BackupSet};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::temporary_etcd::{EtcdVersion, TemporaryEtcdHost, TrialResult};
+use kopsrun_journal::{EventSink, MessageLevel};
+use kopsrun_safe_types::secret::Secret;
+use std::path::Path;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const ENCRYPTION_FLAG: &str = "encryption-provider-config";
+const CONNECT: Duration = Duration::from_secs(30);
+
+pub(super) struct ApiServerDrill<'a> {
+    pub(super) site: &'a ClusterSite,
+    pub(super) set: &'a BackupSet,
+    pub(super) snapshot: &'a SnapshotManifest,
+    /// The snapshot, unpacked.
+    pub(super) file: &'a Path,
+    /// Where the temporary etcd works, if it runs on the controller.
+    pub(super) scratch: &'a Path,
+    pub(super) programs: &'a DrillPrograms,
+    pub(super) sink: &'a dyn EventSink,
+    pub(super) stop: &'a CancellationToken,
+}
+
+/// Why nothing was read.
+enum ApiDrillError {
+    /// No API server could be started, for a reason that says nothing about the set.
+    Unavailable(String),
+    Failed(StepFailure),
+}
+
+impl From<StepFailure> for ApiDrillError {
+    fn from(failure: StepFailure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl ApiServerDrill<'_> {
+    /// None: no API server was started, and a note says why.
+    pub(super) async fn run(
+        &self,
+        etcd: &TrialResult,
+    ) -> Result<Option<ApiServerReads>, StepFailure> {
+        if !self.set.manifest.has_kubernetes() {
+            let text = "the backup set has no Kubernetes objects, so no API server is started";
+            note(self.sink, MessageLevel::Info, text.to_owned());
+            return Ok(None);
+        }
+        match self.read_anywhere(etcd).await {
+            Ok(reads) => Ok(Some(reads)),
+            Err(ApiDrillError::Failed(failure)) => Err(failure),
+            Err(ApiDrillError::Unavailable(why)) => {
+                let text = format!("only etcd is checked, Secrets were NOT read: {why}");
+                note(self.sink, MessageLevel::Warning, text);
+                Ok(None)
+            }
+        }
+    }
+
+    async fn read_anywhere(&self, etcd: &TrialResult) -> Result<ApiServerReads, ApiDrillError> {
+        let config = self.read_encryption_config().await?;
+        let config = config.as_ref();
+        let mut planes = groups::planes(self.site);
+        match etcd {
+            TrialResult::Here(_) => {
+                let found = ApiServerProgram::find_on_controller(self.programs, self.version());
+                if let Some(program) = found.await {
+                    let directory = EtcdDirectory::on_controller(self.scratch);
+                    return self.read_in(&directory, &program, config).await;
+                }
+            }
+            TrialResult::Node(etcd) if planes.contains(&etcd.remote.name) => {
+                planes.retain(|host| *host != etcd.remote.name);
+                if let Some(program) = self.find_on_node(&etcd.remote).await {
+                    let directory = EtcdDirectory::on_node(etcd);
+                    return self.read_in(&directory, &program, config).await;
+                }
+            }
+            TrialResult::Node(_) => {}
+        }
+        // Whoever names the programs wants the drill on the controller.
+        if self.programs.configured.is_some() {
+            planes.clear();
+        }
+        let connect = |host| self.site.host_within(host, CONNECT);
+        let remotes = join_all(planes.iter().map(String::as_str).map(connect)).await;
+        for remote in remotes.into_iter().flatten().flatten() {
+            if let Some(reads) = self.read_with_second_etcd(&remote, config).await? {
+                return Ok(reads);
+            }
+        }
+        let version = self.version();
+        let version = version.map_or_else(String::new, |v| format!(" v{}.{}", v.major, v.minor));
+        Err(ApiDrillError::Unavailable(format!(
+            "no kube-apiserver{version} was found beside an etcd; put it into a directory with etcd and etcdutl: --programs DIR"
+        )))
+    }
+
+    /// None: the node lacks one of the two programs.
+    async fn read_with_second_etcd(
+        &self,
+        remote: &RemoteHost,
+        config: Option<&Secret<Vec<u8>>>,
+    ) -> Result<Option<ApiServerReads>, ApiDrillError> {
+        let Some(program) = self.find_on_node(remote).await else {
+            return Ok(None);
+        };
+        let of = EtcdVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
+        let Some(node) =
+            drill_host::on_node(self.site, (of, None), None, Some(remote), self.sink).await
+        else {
+            return Ok(None);
+        };
+        // The first etcd has shown that the snapshot is sound.
+        let started = TemporaryEtcdHost::Node(node).start(self.file, self.scratch);
+        let etcd = match started.await {
+            Ok(TrialResult::Node(etcd)) => etcd,
+            Ok(TrialResult::Here(_)) => return Ok(None),
+            Err(why) => return Err(ApiDrillError::Unavailable(why.to_string())),
+        };
+        let directory = EtcdDirectory::on_node(&etcd);
+        let reads = self.read_in(&directory, &program, config).await;
+        etcd.stop().await;
+        reads.map(Some)
+    }
+
+    async fn read_in(
+        &self,
+        directory: &EtcdDirectory,
+        program: &ApiServerProgram,
+        config: Option<&Secret<Vec<u8>>>,
+    ) -> Result<ApiServerReads, ApiDrillError> {
+        launch::check_memory(directory, self.snapshot.size).await?;
+        let (version, host) = (program.version, directory.host_name());
+        let text = format!("starting a temporary API server v{version} on {host}");
+        note(self.sink, MessageLevel::Info, text);
+        let read = async {
+            let kube = launch::start(directory, program, config).await?;
+            let stored = &self.snapshot.summary.resources;
+            let reads = read_objects::read_all(&kube, stored, config.is_some()).await;
+            // Neither this nor a lost connection says anything about the set.
+            if reads.is_err()
+                && directory
+                    .run_script("cat api.ended 2>/dev/null; :")
+                    .await?
+                    .trim()
+                    == "137"
+            {
+                return Err(ApiDrillError::Unavailable(launch::KILLED.to_owned()));
+            }
+            let reads = reads?;
+            Ok(ApiServerReads {
+                version: format!("v{version}"),
+                ..reads
+            })
+        };
+        let reads = tokio::select! {
+            reads = read => reads,
+            never = launch::keep_alive(directory) => match never {},
+            () = self.stop.cancelled() => Err(StepFailure::stopped_by_operator().into()),
+        };
+        launch::stop(directory).await;
+        reads
+    }
+
+    /// None: the set doesn't say, as an imported snapshot.
+    fn version(&self) -> Option<EtcdVersion> {
+        let text = self.set.manifest.kubernetes_version.as_deref()?;
+        // Distributions add to the tag: v1.31.4_vmware.1.
+        EtcdVersion::parse(text.split('_').next()?)
+    }
+
+    async fn find_on_node(&self, remote: &RemoteHost) -> Option<ApiServerProgram> {
+        ApiServerProgram::find_on_node(remote, self.version()).await
+    }
+
+    /// That of the first control-plane node in the set that has one.
+    async fn read_encryption_config(&self) -> Result<Option<Secret<Vec<u8>>>, ApiDrillError> {
+        for plane in self.set.manifest.control_planes(&groups::planes(self.site)) {
+            let files = self.set.read_api_server(plane, &self.site.backup_keys);
+            let files = files.await.map_err(StepFailure::from)?.unwrap_or_default();
+            let Some(file) = files.file_of_flag(ENCRYPTION_FLAG) else {
+                continue;
+            };
+            let config = encryption_config::rewrite(file.content.expose());
+            return config.map(Some).map_err(ApiDrillError::Unavailable);
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,158 @@
+//! What a drill reads through the API server. Objects are counted and dropped; the snapshot says how many there must be.
+
+use crate::engine::StepFailure;
+use kopsrun_backup::ApiServerReads;
+use kopsrun_cluster::kube::{KubeClient, KubeError};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// An object has at most 1.5 MiB, so a page stays below the limit of an answer.
+const PAGE: u64 = 100;
+/// For one page: the API server answers before it knows the custom resources.
+const PATIENCE: Duration = Duration::from_secs(180);
+const PAUSE: Duration = Duration::from_millis(200);
+const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
+const WEBHOOKS: [&str; 2] = [
+    "mutatingwebhookconfigurations",
+    "validatingwebhookconfigurations",
+];
+
+/// `stored`: the objects in the snapshot, by resource.
+pub(super) async fn read_all(
+    kube: &KubeClient,
+    stored: &BTreeMap<String, u64>,
+    has_keys: bool,
+) -> Result<ApiServerReads, StepFailure> {
+    let count = |resource: &str| stored.get(resource).copied().unwrap_or(0);
+    let failure = |what: &str, why: String| {
+        StepFailure::new(format!("the API server can't read the {what}: {why}"))
+    };
+    let mut reads = ApiServerReads::default();
+    // All of them, not one: after a key rotation they have different keys.
+    let secrets = list(kube, "/api/v1/secrets", count("secrets"), |_| {}).await;
+    reads.secrets = secrets.map_err(|why| {
+        failure("Secrets", why)
+            .hint(match has_keys {
+                true => "the encryption configuration in the backup set must have every key that a Secret was written with",
+                false => "the backup set has no encryption configuration, so encrypted Secrets can't be restored from it alone",
+            })
+            .hint("check that all API servers can read all Secrets, then take a new set: kopsrun backup create")
+            .hint(crate::tools::backup::drill::ETCD_ONLY_HINT)
+    })?;
+    for resource in WEBHOOKS {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
+        let add = |one: &Json| reads.webhooks += items(&one["webhooks"]).len() as u64;
+        let listed = list(kube, &path, count(resource), add).await;
+        listed.map_err(|why| failure(resource, why))?;
+    }
+    let mut kinds = Vec::new();
+    let add = |definition: &Json| {
+        let name = definition["metadata"]["name"].as_str().unwrap_or_default();
+        if count(name) > 0 {
+            kinds.push((name.to_owned(), list_path(definition)));
+        }
+    };
+    let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let listed = list(kube, path, count(DEFINITIONS), add).await;
+    listed.map_err(|why| failure("CustomResourceDefinitions", why))?;
+    for (name, path) in kinds {
+        let Some(path) = path else {
+            reads.unread_kinds.push(name);
+            continue;
+        };
+        match list(kube, &path, count(&name), |_| {}).await {
+            Ok(count) => reads.custom_resources += count,
+            // Objects in an older version. They are decrypted and decoded before the webhook is called.
+            Err(why) if why.contains("conversion webhook") => reads.unread_kinds.push(name),
+            Err(why) => return Err(failure(&name, why)),
+        }
+    }
+    Ok(reads)
+}
+
+fn items(list: &Json) -> &[Json] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn is_plain(text: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    !text.is_empty() && text.chars().all(allowed)
+}
+
+/// In the stored version if that is served, because it needs no conversion. None: no version is served.
+fn list_path(definition: &Json) -> Option<String> {
+    let spec = &definition["spec"];
+    let served = items(&spec["versions"]).iter();
+    let served = served.filter(|version| version["served"] == true);
+    let version = served.min_by_key(|version| version["storage"] != true)?;
+    let parts = [&spec["group"], &version["name"], &spec["names"]["plural"]];
+    let [group, version, plural] = parts.map(|part| part.as_str().filter(|text| is_plain(text)));
+    Some(format!("/apis/{}/{}/{}", group?, version?, plural?))
+}
+
+/// How many objects there are; an error if fewer than `stored`.
+async fn list(
+    kube: &KubeClient,
+    path: &str,
+    stored: u64,
+    mut visit: impl FnMut(&Json),
+) -> Result<u64, String> {
+    let (mut count, mut next) = (0, String::new());
+    for _ in 0..stored / PAGE + 2 {
+        let page = read_page(kube, &format!("{path}?limit={PAGE}&continue={next}")).await?;
+        for object in items(&page["items"]) {
+            visit(object);
+            count += 1;
+        }
+        match page["metadata"]["continue"].as_str() {
+            Some(token) if is_plain(token) => token.clone_into(&mut next),
+            _ => break,
+        }
+    }
+    match count >= stored {
+        true => Ok(count),
+        false => Err(format!("it lists {count}, but the snapshot has {stored}")),
+    }
+}
+
+async fn read_page(kube: &KubeClient, path: &str) -> Result<Json, String> {
+    let begin = Instant::now();
+    loop {
+        let why = match kube.object(path).await {
+            Ok(Some(page)) => return Ok(page),
+            Ok(None) => "it doesn't know the resource".to_owned(),
+            Err(KubeError::Api { status, .. }) if ![429, 503, 504].contains(&status.code) => {
+                return Err(status.message.chars().take(400).collect());
+            }
+            Err(why) => why.to_string(),
+        };
+        if begin.elapsed() > PATIENCE {
+            return Err(why);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn custom_resources_are_listed_in_the_stored_version() {
+        let path = |group: &str, served: [bool; 2]| {
+            list_path(
+                &json!({ "spec": { "group": group, "names": { "plural": "things" }, "versions": [
+                { "name": "v1", "served": served[0], "storage": false },
+                { "name": "v2", "served": served[1], "storage": true },
+            ] } }),
+            )
+        };
+        let expect = |version| Some(format!("/apis/a.io/{version}/things"));
+        assert_eq!(path("a.io", [true, true]), expect("v2"));
+        assert_eq!(path("a.io", [true, false]), expect("v1"));
+        assert_eq!(path("a.io", [false, false]), None);
+        assert_eq!(path("a.io/?watch=1", [true, true]), None);
+    }
+}

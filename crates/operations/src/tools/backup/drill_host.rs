@@ -1,0 +1,95 @@
+//! Where the temporary etcd of a drill runs.
+
+use super::drill::{DrillPrograms, note};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::etcd::status;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::temporary_etcd::{
+    EtcdBinaries, EtcdVersion, NodeEtcd, TemporaryEtcdHost,
+};
+use kopsrun_journal::{EventSink, MessageLevel};
+
+/// Where an etcd can be started that fits data of this version: of its own minor version, else of the next one. The configured
+/// directory comes first, then PATH, then the nodes, each with its own programs; or just `node`, where the data are already.
+pub(crate) async fn place(
+    site: &ClusterSite,
+    of: EtcdVersion,
+    wanted: &DrillPrograms,
+    node: Option<&RemoteHost>,
+    sink: &dyn EventSink,
+) -> Result<TemporaryEtcdHost, StepFailure> {
+    let mut found = Vec::new();
+    for dir in wanted.configured.iter().chain(&wanted.path) {
+        if let Some(programs) = EtcdBinaries::find(dir).await {
+            found.push(programs);
+        }
+    }
+    let exact = |version: EtcdVersion| (version.major, version.minor) == (of.major, of.minor);
+    if let Some(programs) = found.iter().find(|p| exact(p.version)) {
+        return Ok(TemporaryEtcdHost::Here(programs.clone()));
+    }
+    if wanted.configured.is_none()
+        && let Some(node) = on_node(
+            site,
+            (of, wanted.release),
+            wanted.image.as_deref(),
+            node,
+            sink,
+        )
+        .await
+    {
+        return Ok(TemporaryEtcdHost::Node(node));
+    }
+    if let Some(programs) = found.iter().find(|p| p.version.can_start_from(of)) {
+        return Ok(TemporaryEtcdHost::Here(programs.clone()));
+    }
+    let there: Vec<String> = found
+        .iter()
+        .map(|p| format!("{} in {}", p.version, p.etcd.display()))
+        .collect();
+    Err(StepFailure::new(match there.as_slice() {
+        [] => format!(
+            "no etcd {}.{} was found with etcdutl in the same directory (before 3.6, etcdctl also works)",
+            of.major, of.minor
+        ),
+        there => format!(
+            "the data is from etcd {of}, and only incompatible etcd versions were found: {}",
+            there.join(", ")
+        ),
+    })
+    .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR"))
+}
+
+/// The first node that has an etcd for such data.
+pub(super) async fn on_node(
+    site: &ClusterSite,
+    (of, release): (EtcdVersion, Option<EtcdVersion>),
+    image: Option<&str>,
+    node: Option<&RemoteHost>,
+    sink: &dyn EventSink,
+) -> Option<NodeEtcd> {
+    let remotes = match node {
+        Some(remote) => vec![remote.clone()],
+        None => status::remotes(site).await,
+    };
+    let releases =
+        release.map_or_else(|| of.fitting_releases().into(), |one| vec![one.to_string()]);
+    let tries: Vec<_> = releases
+        .iter()
+        .flat_map(|release| remotes.iter().map(move |remote| (remote, release)))
+        .collect();
+    for (remote, release) in tries {
+        match NodeEtcd::prepare(remote, release, image).await {
+            Ok(Some(node)) if node.version.can_start_from(of) => return Some(node),
+            Ok(Some(node)) => node.stop().await,
+            Ok(None) => {}
+            Err(error) => note(
+                sink,
+                MessageLevel::Info,
+                format!("no usable etcd on {}: {}", remote.name, error.message),
+            ),
+        }
+    }
+    None
+}

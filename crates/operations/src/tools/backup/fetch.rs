@@ -1,0 +1,59 @@
+//! `backup fetch`: the plain files of a set, into a directory.
+
+use crate::engine::StepFailure;
+use crate::tools::backup::snapshot;
+use kopsrun_backup::{BackupSet, DecryptionKeys};
+use kopsrun_safe_types::foreign::JoinName;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// Write the archives of `nodes` (none named: of all, and the snapshot) below `to`. What is there already is not replaced.
+pub fn fetch(
+    set: &BackupSet,
+    to: &Path,
+    nodes: &[String],
+    keys: &DecryptionKeys,
+) -> Result<Vec<PathBuf>, StepFailure> {
+    let failed =
+        |path: &Path, error: io::Error| StepFailure::new(format!("{}: {error}", path.display()));
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(to)
+        .map_err(|e| failed(to, e))?;
+    let mut written = Vec::new();
+    let mut put = |name: &str, from: &Path| {
+        let path = to.entry(name);
+        copy(from, &path).map_err(|e| failed(&path, e))?;
+        written.push(path);
+        Ok::<_, StepFailure>(())
+    };
+    if nodes.is_empty()
+        && let Some(told) = &set.manifest.snapshot
+    {
+        let opened = snapshot::open(set, told, keys)?;
+        put(&told.file, opened.path())?;
+    }
+    let all = set.manifest.nodes.iter().map(|archive| &archive.node);
+    for node in if nodes.is_empty() {
+        all.collect::<Vec<_>>()
+    } else {
+        nodes.iter().collect()
+    } {
+        let (opened, archive) = set.read_verified_archive(node, keys)?;
+        put(&archive.archive, opened.path())?;
+    }
+    Ok(written)
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let mut into = fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(to)?;
+    io::copy(&mut File::open(from)?, &mut into)?;
+    into.sync_all()
+}

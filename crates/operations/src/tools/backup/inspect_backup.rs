@@ -1,0 +1,53 @@
+//! `backup diff` and `backup cat`: what is in snapshots, without an etcd.
+
+use crate::engine::StepFailure;
+use crate::tools::backup::snapshot;
+use kopsrun_backup::snapshot::objects::{self, LatestEntry, ObjectLookup, ResourceDifference};
+use kopsrun_backup::{BackupSet, DecryptionKeys, PlainFile};
+use std::collections::BTreeMap;
+
+/// What restoring `second` instead of `first` would take away, bring and change, by Kubernetes' resources.
+pub fn diff(
+    first: &BackupSet,
+    second: &BackupSet,
+    keys: &DecryptionKeys,
+) -> Result<BTreeMap<String, ResourceDifference>, StepFailure> {
+    let (a, b) = (open(first, keys)?, open(second, keys)?);
+    objects::diff(a.path(), b.path()).map_err(|why| StepFailure::new(why.to_string()))
+}
+
+/// One key of a set: as etcd names it, or without `/registry/` before it.
+pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEntry, StepFailure> {
+    let opened = open(set, keys)?;
+    let bare = key.trim_start_matches('/');
+    let wanted = [
+        key.to_owned(),
+        format!("/registry/{bare}"),
+        format!("/{bare}"),
+    ];
+    let wanted = wanted.map(String::into_bytes);
+    let looked = objects::find(opened.path(), &wanted);
+    match looked.map_err(|why| StepFailure::new(why.to_string()))? {
+        ObjectLookup::Found(entry) => Ok(*entry),
+        ObjectLookup::Near(near) => {
+            let failure = StepFailure::new(format!("{} has no key {key}", set.manifest.set));
+            Err(match near.as_slice() {
+                [] => failure.hint(format!(
+                    "list its resources: kopsrun backup show {}",
+                    set.manifest.set
+                )),
+                near => near
+                    .iter()
+                    .fold(failure, |f, key| f.hint(format!("similar key: {key}"))),
+            })
+        }
+    }
+}
+
+fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, StepFailure> {
+    let told = set.manifest.snapshot.as_ref().ok_or_else(|| {
+        StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set))
+            .hint("see which sets have a snapshot: kopsrun backup list")
+    })?;
+    Ok(snapshot::open(set, told, keys)?)
+}

@@ -1,0 +1,98 @@
+//! `backup create`: everything that a cluster is made of again, in one set.
+
+pub mod backup_locations;
+pub mod drill;
+mod drill_api_server;
+mod drill_host;
+pub mod fetch;
+pub mod inspect_backup;
+pub mod prune;
+pub(crate) mod record;
+pub mod safety_set;
+pub mod schedule;
+pub mod snapshot;
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::certs::etcd_files;
+use crate::facts::cluster_identity;
+use futures::future::join_all;
+use kopsrun_backup::{BackupSet, FullBackup, SetEncryption, SnapshotSource};
+use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS};
+use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
+use kopsrun_journal::EventSink;
+
+/// What `backup create` is asked to do.
+#[derive(Debug, Clone)]
+pub struct CreateBackupOptions {
+    pub hosts: Vec<String>,
+    /// More files and directories than the usual ones.
+    pub more: Vec<String>,
+    pub seal: SetEncryption,
+}
+
+/// Take a complete set. Nodes that fail are named in it, which then is partial.
+pub async fn create(
+    site: &ClusterSite,
+    what: &CreateBackupOptions,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let (etcd, source) = snapshot::choose(site, sink).await?;
+    let namespace = etcd.get(kube_object::KUBE_SYSTEM).await.ok().flatten();
+    let uid = namespace.and_then(|value| kube_object::uid(&value));
+    let origin = SnapshotSource::Member {
+        etcd: &etcd,
+        source: &source,
+    };
+    let set = take_set(site, what, origin, uid, sink).await?;
+    cluster_identity::note_seen(site, &etcd, &source, sink).await;
+    Ok(set)
+}
+
+/// A set with this snapshot, and everything else of the hosts.
+pub(crate) async fn take_set(
+    site: &ClusterSite,
+    what: &CreateBackupOptions,
+    origin: SnapshotSource<'_>,
+    kube_system_uid: Option<String>,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let connected = join_all(what.hosts.iter().map(|host| site.host(host))).await;
+    let remotes = Vec::from_iter(connected.iter().flatten());
+    let is_serving = matches!(origin, SnapshotSource::Member { .. });
+    let added = record::collect_files(site, &remotes, is_serving, sink).await;
+    let etcd_files = etcd_files::list_for_backup(site, &remotes, true).await;
+    let nodes = what
+        .hosts
+        .iter()
+        .cloned()
+        .zip(connected.into_iter().map(|result| {
+            result.map_err(|why| {
+                let StepFailure { message, hints } = why.into();
+                RemoteHostError { message, hints }
+            })
+        }))
+        .collect();
+    let usual = kopsrun_backup::PATHS
+        .iter()
+        .chain(NODE_SETTINGS)
+        .chain(MACHINE_SETTINGS);
+    let worker_paths: Vec<String> = usual
+        .map(|&path| path.to_owned())
+        .chain(what.more.iter().cloned())
+        .collect();
+    let mut paths = worker_paths.clone();
+    paths.extend(CONTROL_PLANE_SETTINGS.iter().map(ToString::to_string));
+    let complete = FullBackup {
+        origin,
+        paths: &paths,
+        worker_paths: &worker_paths,
+        roles: &site.roles(),
+        nodes,
+        etcd_files,
+        added,
+        kube_system_uid,
+        seal: &what.seal,
+    };
+    Ok(kopsrun_backup::take_complete(&site.backups, complete, sink).await?)
+}

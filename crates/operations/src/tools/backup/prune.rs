@@ -1,0 +1,170 @@
+//! `backup prune`: removes sets that the policy doesn't keep, in each place by itself. Never another cluster's, never too
+//! many verified ones.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_identity::lock_machines;
+use crate::facts::cluster_identity;
+use crate::tools::backup::backup_locations::{self, LocationListing};
+use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
+use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
+use kopsrun_journal::LockHolder;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What becomes of each set of a place that has a snapshot, the oldest first.
+pub struct PrunePlan {
+    pub location_listing: LocationListing,
+    /// One for each set with a snapshot.
+    fates: Vec<RetentionDecision>,
+    /// Why some aren't this cluster's.
+    pub foreign: Vec<(String, String)>,
+}
+
+impl PrunePlan {
+    /// The sets that are considered.
+    pub fn sets(&self) -> impl Iterator<Item = (&BackupSet, &RetentionDecision)> {
+        sets_with_snapshot(&self.location_listing).zip(&self.fates)
+    }
+
+    pub fn sets_to_remove(&self) -> impl Iterator<Item = &BackupSet> {
+        let gone = self
+            .sets()
+            .filter(|(_, fate)| **fate == RetentionDecision::Remove);
+        gone.map(|(set, _)| set)
+    }
+}
+
+/// Look at all sets and decide; and the stores that couldn't be looked into, where nothing goes. Sets of certificates alone
+/// aren't considered: they are small, and nothing proves them.
+pub async fn plan_prune(
+    site: &ClusterSite,
+    policy: &RetentionPolicy,
+) -> Result<(Vec<PrunePlan>, Vec<StepFailure>), StepFailure> {
+    if (RetentionPolicy {
+        verified: 0,
+        ..*policy
+    }) == RetentionPolicy::default()
+    {
+        return Err(StepFailure::new("no retention policy was given")
+            .hint("for example: --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12"));
+    }
+    let meant = cluster_identity::expected_cluster(site).await?.ok_or_else(|| {
+        StepFailure::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
+            .hint("when the cluster is reachable, a new backup records its identity: kopsrun backup create")
+    })?;
+    let (listings, mut closed) = backup_locations::list_locations(&site.places()).await?;
+    let mut plans = Vec::new();
+    for listing in listings {
+        match decide_on_intact_sets(site, listing, policy, &meant).await {
+            Ok(plan) => plans.push(plan),
+            Err(why) => closed.push(why),
+        }
+    }
+    Ok((plans, closed))
+}
+
+/// Older sets go because verified ones stay. So those are read first: their files may have changed since the drill.
+async fn decide_on_intact_sets(
+    site: &ClusterSite,
+    mut listing: LocationListing,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> Result<PrunePlan, StepFailure> {
+    let here = || Arc::new(store::DirectoryStore::new(site.backups.path.clone())) as _;
+    let place = listing.store.clone().unwrap_or_else(here);
+    let mut intact = BTreeSet::new();
+    loop {
+        let plan = decide(listing, policy, meant);
+        let unread = plan
+            .sets()
+            .find(|(set, fate)| fate.is_kept_as_verified() && !intact.contains(&set.manifest.set));
+        let Some((set, _)) = unread.filter(|_| plan.sets_to_remove().next().is_some()) else {
+            return Ok(plan);
+        };
+        let (name, path) = (set.manifest.set.clone(), set.dir.clone());
+        let wrong = store::check(place.as_ref(), set).await;
+        let wrong =
+            wrong.map_err(|why| StepFailure::new(format!("{}: {name}: {why}", place.name())))?;
+        listing = plan.location_listing;
+        if wrong.is_empty() {
+            intact.insert(name);
+        } else {
+            let reason = wrong.join("; ");
+            listing.found.sets.retain(|set| set.manifest.set != name);
+            listing
+                .found
+                .damaged
+                .push((name, BackupError::Damaged { path, reason }));
+        }
+    }
+}
+
+fn decide(
+    location_listing: LocationListing,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> PrunePlan {
+    let mut foreign = Vec::new();
+    let mut candidates = Vec::new();
+    for set in sets_with_snapshot(&location_listing) {
+        let whose = cluster_identity::check_same_cluster(set, meant);
+        candidates.push(PruneCandidate {
+            taken: set.manifest.taken,
+            verified: set.mark().is_some(),
+            complete: set.manifest.is_complete(),
+            ours: whose.is_ok(),
+        });
+        foreign.extend(whose.err().map(|why| (set.manifest.set.clone(), why)));
+    }
+    PrunePlan {
+        fates: plan(&candidates, policy),
+        foreign,
+        location_listing,
+    }
+}
+
+fn sets_with_snapshot(listing: &LocationListing) -> impl Iterator<Item = &BackupSet> {
+    let sets = listing.found.sets.iter();
+    sets.filter(|set| set.manifest.snapshot.is_some())
+}
+
+/// What a place let go, and what it refused to.
+#[derive(Debug, Default)]
+pub struct PruneResult {
+    pub place: String,
+    pub names: Vec<String>,
+    pub refused: Vec<String>,
+}
+
+/// Remove what is to go, the oldest first. What a store refuses to remove stays, and stops nothing else.
+pub async fn remove(
+    site: &ClusterSite,
+    all: &[PrunePlan],
+    holder: &LockHolder,
+) -> Result<Vec<PruneResult>, StepFailure> {
+    // Nothing may be restored from a set while it goes.
+    let _lock = lock_machines(site, holder).await.map_err(|error| {
+        StepFailure::new(error.to_string()).hint("wait for that run to finish, or stop it")
+    })?;
+    let mut result = Vec::new();
+    for pruning in all {
+        let mut removed = PruneResult {
+            place: pruning.location_listing.place().to_owned(),
+            ..PruneResult::default()
+        };
+        for set in pruning.sets_to_remove() {
+            let name = &set.manifest.set;
+            let gone = match &pruning.location_listing.store {
+                None => set.remove(),
+                Some(store) => store::remove(store.as_ref(), name, &site.backups).await,
+            };
+            match gone {
+                Ok(()) => removed.names.push(name.clone()),
+                Err(why) => removed.refused.push(format!("{name}: {why}")),
+            }
+        }
+        result.push(removed);
+    }
+    Ok(result)
+}

@@ -1,0 +1,334 @@
+//! Scheduled backups: what is done when, where that is written down, how it went.
+//!
+//! A job is a file of the state directory; systemd or cron only says when. Every run takes a set, proves it, lets old ones go,
+//! and tells how it went in a file for node_exporter.
+
+mod cron;
+mod kubernetes;
+mod overview;
+mod timing;
+mod units;
+
+pub use kubernetes::{PodOptions, cronjob};
+pub use overview::JobOverview;
+pub use timing::CalendarTiming;
+pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::JobDirectory;
+use jiff::Timestamp;
+use kopsrun_safe_types::foreign::JoinName;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// What is done, as words of kopsrun's own command line.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledJob {
+    pub name: String,
+    pub timing: CalendarTiming,
+    /// Where it was set up; relative names are meant from here.
+    pub directory: PathBuf,
+    /// `backup create …`, and what comes after it: one command line each.
+    pub create: Vec<String>,
+    #[serde(default)]
+    pub drill: Option<Vec<String>>,
+    #[serde(default)]
+    pub prune: Option<Vec<String>>,
+    /// For node_exporter's textfile collector.
+    #[serde(default)]
+    pub metrics: Option<PathBuf>,
+    /// Asked for after each success; whoever waits for it notices when it doesn't come.
+    #[serde(default)]
+    pub ping: Option<String>,
+    /// The controller's key that the operator was shown when the job was added. None where `create` says how to encrypt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+}
+
+impl ScheduledJob {
+    /// What names its cluster: inventories, or the directory whose settings name one.
+    fn inventories(&self) -> Vec<PathBuf> {
+        let words = self.create.iter();
+        let named = words.filter_map(|word| word.strip_prefix("--inventory="));
+        // Our own path, or the operator's.
+        let named: Vec<PathBuf> = named.map(|path| self.directory.join(path)).collect();
+        match named.is_empty() {
+            true => vec![self.directory.clone()],
+            false => named,
+        }
+    }
+
+    /// Whether it can be kept beside the jobs that are there. The one of its name is replaced, if it is for the same cluster.
+    pub fn check_conflicts(&self, there: &[Self]) -> Result<(), StepFailure> {
+        let name = &self.name;
+        let mut others = there.iter().filter(|other| other.name != *name);
+        if self.metrics.is_some()
+            && let Some(other) = others.find(|other| other.metrics == self.metrics)
+        {
+            return Err(StepFailure::new(format!(
+                "the job {} already writes its metrics to that file",
+                other.name
+            ))
+            .hint(format!("use a separate file for {name}: --metrics FILE")));
+        }
+        let before = there.iter().find(|other| other.name == *name);
+        let before = before.map(Self::inventories);
+        match before.filter(|before| *before != self.inventories()) {
+            None => Ok(()),
+            Some(before) => Err(StepFailure::new(format!(
+                "a job {name} already exists for another inventory: {before:?}"
+            ))
+            .hint("choose another name for the new job")
+            .hint(format!(
+                "or remove the existing job first: kopsrun backup schedule remove {name}"
+            ))),
+        }
+    }
+}
+
+/// How a job went so far. Times are of the last run that came so far.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct JobHistory {
+    pub started: Option<Timestamp>,
+    /// A set was taken.
+    pub succeeded: Option<Timestamp>,
+    /// And proven.
+    pub verified: Option<Timestamp>,
+    pub seconds: f64,
+    /// Failures since the last success.
+    pub failures: u64,
+    pub set: Option<String>,
+    /// Bytes of the set on the disk.
+    pub size: u64,
+    pub revision: i64,
+    pub message: String,
+}
+
+impl JobDirectory {
+    fn path(&self, name: &str, kind: &str) -> PathBuf {
+        self.0.entry(format!("{name}.{kind}"))
+    }
+
+    /// Jobs that are being tried. No timer reads them.
+    #[must_use]
+    pub fn trials(&self) -> Self {
+        Self(self.0.join("trials"))
+    }
+
+    /// Letters, digits and dashes: it becomes a part of the names of units and files.
+    pub fn valid(name: &str) -> bool {
+        !name.is_empty()
+            && name.len() <= 64
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+            && !name.starts_with('-')
+    }
+
+    pub fn write(&self, job: &ScheduledJob) -> io::Result<()> {
+        self.put(
+            &self.path(&job.name, "json"),
+            &serde_json::to_vec_pretty(job)?,
+        )
+    }
+
+    pub fn read(&self, name: &str) -> io::Result<ScheduledJob> {
+        let text = fs::read(self.path(name, "json"))?;
+        Ok(serde_json::from_slice(&text)?)
+    }
+
+    /// All jobs by name.
+    pub fn list(&self) -> io::Result<Vec<ScheduledJob>> {
+        let entries = match fs::read_dir(&self.0) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut jobs = Vec::new();
+        for entry in entries {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if let Some(name) = name.strip_suffix(".json").filter(|n| Self::valid(n)) {
+                jobs.push(self.read(name)?);
+            }
+        }
+        jobs.sort_by(|a: &ScheduledJob, b| a.name.cmp(&b.name));
+        Ok(jobs)
+    }
+
+    pub fn history(&self, name: &str) -> JobHistory {
+        let text = fs::read(self.path(name, "history")).ok();
+        text.and_then(|text| serde_json::from_slice(&text).ok())
+            .unwrap_or_default()
+    }
+
+    pub fn remember(&self, name: &str, history: &JobHistory) -> io::Result<()> {
+        self.put(
+            &self.path(name, "history"),
+            &serde_json::to_vec_pretty(history)?,
+        )
+    }
+
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        for kind in ["json", "history", "lock"] {
+            match fs::remove_file(self.path(name, kind)) {
+                Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Held while the job runs; None: it runs already.
+    pub fn lock(&self, name: &str) -> io::Result<Option<File>> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(self.path(name, "lock"))?;
+        match file.try_lock() {
+            Ok(()) => Ok(Some(file)),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    fn put(&self, path: &Path, text: &[u8]) -> io::Result<()> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)?;
+        host::files::put(path, text, 0o600)
+    }
+}
+
+/// The history as node_exporter's textfile collector reads it.
+pub fn metrics(name: &str, history: &JobHistory) -> String {
+    let time = |at: Option<Timestamp>| at.map_or(0.0, |at| at.as_second() as f64);
+    let all: [(&str, &str, f64); 7] = [
+        (
+            "last_success_timestamp_seconds",
+            "When a backup set was last taken",
+            time(history.succeeded),
+        ),
+        (
+            "last_verified_timestamp_seconds",
+            "When a backup set was last verified by a restore drill",
+            time(history.verified),
+        ),
+        (
+            "last_start_timestamp_seconds",
+            "When the job last started",
+            time(history.started),
+        ),
+        (
+            "duration_seconds",
+            "How long the last run took",
+            history.seconds,
+        ),
+        (
+            "failures",
+            "Runs that failed since the last success",
+            history.failures as f64,
+        ),
+        (
+            "set_size_bytes",
+            "Size of the last backup set on disk",
+            history.size as f64,
+        ),
+        (
+            "set_revision",
+            "etcd revision in the last backup set",
+            history.revision as f64,
+        ),
+    ];
+    all.iter()
+        .map(|(metric, help, value)| {
+            format!(
+                "# HELP kopsrun_backup_{metric} {help}\n# TYPE kopsrun_backup_{metric} gauge\n\
+                 kopsrun_backup_{metric}{{job=\"{name}\"}} {value}\n"
+            )
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job() -> ScheduledJob {
+        ScheduledJob {
+            name: "etcd-backup".to_owned(),
+            timing: CalendarTiming::parse_interval("6h").expect("a time"),
+            directory: "/root".into(),
+            create: vec!["backup".into(), "create".into()],
+            drill: None,
+            prune: None,
+            metrics: None,
+            ping: None,
+            key: None,
+        }
+    }
+
+    #[test]
+    fn a_job_takes_neither_the_name_nor_the_metrics_of_another() {
+        let of = |name: &str, directory: &str, inventory: &str| ScheduledJob {
+            name: name.to_owned(),
+            directory: directory.into(),
+            create: vec![format!("--inventory={inventory}")],
+            metrics: Some("/metrics".into()),
+            ..job()
+        };
+        let there = [of("a", "/one", "hosts.yml")];
+        assert!(of("a", "/one", "hosts.yml").check_conflicts(&there).is_ok());
+        assert!(
+            of("a", "/", "/one/hosts.yml")
+                .check_conflicts(&there)
+                .is_ok()
+        );
+        let why = of("a", "/two", "hosts.yml").check_conflicts(&there);
+        let why = why.expect_err("another cluster");
+        assert!(why.message.contains("/one/hosts.yml"), "{why}");
+        let why = of("b", "/one", "hosts.yml").check_conflicts(&there);
+        assert!(why.expect_err("one file").message.contains("metrics"));
+        assert!(job().check_conflicts(&there).is_ok());
+        let settings = ScheduledJob {
+            directory: "/two".into(),
+            ..job()
+        };
+        assert!(settings.check_conflicts(&[job()]).is_err());
+    }
+
+    #[test]
+    fn jobs_are_kept_and_run_once_at_a_time() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let jobs = JobDirectory(dir.path().join("schedules"));
+        assert!(jobs.list().expect("none").is_empty());
+        let job = job();
+        jobs.write(&job).expect("written");
+        assert_eq!(jobs.list().expect("one"), [job]);
+        let held = jobs.lock("etcd-backup").expect("locked");
+        assert!(held.is_some() && jobs.lock("etcd-backup").expect("asked").is_none());
+        let history = JobHistory {
+            failures: 2,
+            revision: 7,
+            ..JobHistory::default()
+        };
+        jobs.remember("etcd-backup", &history).expect("written");
+        assert_eq!(jobs.history("etcd-backup"), history);
+        let text = metrics("etcd-backup", &history);
+        assert!(
+            text.contains("kopsrun_backup_failures{job=\"etcd-backup\"} 2\n"),
+            "{text}"
+        );
+        jobs.remove("etcd-backup").expect("removed");
+        assert!(jobs.list().expect("none").is_empty());
+        for name in ["", "-x", "a/b", "a b", "a.b", "é"] {
+            assert!(!JobDirectory::valid(name), "{name}");
+        }
+    }
+}

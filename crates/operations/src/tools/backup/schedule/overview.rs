@@ -1,0 +1,78 @@
+//! What `status`, `doctor` and `backup schedule list` say of a job.
+
+use super::{ScheduledJob, UNITS, unit_names};
+use crate::engine::cluster_site::JobDirectory;
+use jiff::Timestamp;
+use kopsrun_safe_types::foreign::JoinName;
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::process::Command;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobOverview {
+    pub name: String,
+    /// As systemd says it. None: the job has no active timer here, as when cron starts it.
+    pub next_run: Option<String>,
+    pub last_run: Option<Timestamp>,
+    /// Why the last run failed.
+    pub last_error: Option<String>,
+}
+
+impl JobOverview {
+    /// One line, such as `etcd-backup: next run Tue 2026-12-29 00:03:10 UTC`.
+    pub fn describe(&self) -> String {
+        let next = match &self.next_run {
+            Some(time) => format!("next run {time}"),
+            None => "no active systemd timer".to_owned(),
+        };
+        match (&self.last_error, self.last_run) {
+            (Some(why), _) => format!("{}: the last run failed: {why}; {next}", self.name),
+            (None, None) => format!("{}: has never run; {next}", self.name),
+            (None, Some(_)) => format!("{}: {next}", self.name),
+        }
+    }
+}
+
+impl JobDirectory {
+    pub fn read_overview(&self, job: &ScheduledJob) -> JobOverview {
+        let history = self.history(&job.name);
+        let [_, timer, _] = unit_names(&job.name);
+        JobOverview {
+            name: job.name.clone(),
+            next_run: read_next_run(&timer),
+            last_run: history.started,
+            last_error: (history.failures > 0).then_some(history.message),
+        }
+    }
+
+    /// The jobs of the cluster with these inventories: paths, separated by commas.
+    pub fn list_for_cluster(&self, inventories: &str) -> std::io::Result<Vec<JobOverview>> {
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let is_of_cluster = |job: &&ScheduledJob| {
+            let mut ours = inventories.split(',').map(|path| real(Path::new(path)));
+            ours.any(|path| {
+                job.inventories()
+                    .iter()
+                    .any(|own| path.starts_with(real(own)))
+            })
+        };
+        let jobs = self.list()?;
+        let jobs = jobs.iter().filter(is_of_cluster);
+        Ok(jobs.map(|job| self.read_overview(job)).collect())
+    }
+}
+
+fn read_next_run(timer: &str) -> Option<String> {
+    if !Path::new(UNITS).entry(timer).exists() {
+        return None;
+    }
+    let mut show = Command::new("systemctl");
+    show.args([
+        "show",
+        "--value",
+        "--property=NextElapseUSecRealtime",
+        timer,
+    ]);
+    let time = String::from_utf8(show.output().ok()?.stdout).ok()?;
+    Some(time.trim().to_owned()).filter(|time| !time.is_empty() && time != "n/a")
+}

@@ -1,0 +1,185 @@
+//! `etcd snapshot`: from which member, and what the cluster was like. `backup verify`: is a set still what it was?
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::cluster_identity;
+use crate::facts::etcd::stored_data;
+use crate::facts::etcd::{corruption, status};
+use futures::future::join_all;
+use kopsrun_backup::snapshot::{self, SnapshotMember, check};
+use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, SetEncryption, manifest};
+use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_safe_types::foreign::JoinName;
+use std::path::PathBuf;
+
+/// Take a snapshot into a new set.
+pub async fn take(
+    site: &ClusterSite,
+    seal: &SetEncryption,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let (etcd, source) = choose(site, sink).await?;
+    let (set, _) = tokio::join!(
+        snapshot::take_with_encryption(&site.backups, &etcd, &source, seal, sink),
+        cluster_identity::note_seen(site, &etcd, &source, sink)
+    );
+    Ok(set?)
+}
+
+/// Make a set of a snapshot that another program took. The cluster may be down.
+pub async fn import(
+    site: &ClusterSite,
+    file: PathBuf,
+    seal: SetEncryption,
+) -> Result<BackupSet, StepFailure> {
+    let remotes = status::remotes(site).await;
+    let members = join_all(remotes.iter().map(stored_data::member_with_data)).await;
+    let disks: Vec<_> = members
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|(_, identity)| identity)
+        .collect();
+    let root = site.backups.clone();
+    let imported =
+        tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks, &seal)).await;
+    Ok(imported.map_err(|error| StepFailure::new(error.to_string()))??)
+}
+
+/// The cluster, and the member that a snapshot should come from; what a person should know of either is told.
+pub(crate) async fn choose(
+    site: &ClusterSite,
+    sink: &dyn EventSink,
+) -> Result<(EtcdCluster, SnapshotMember), StepFailure> {
+    let (etcd, closed) = status::open(site).await?;
+    status::warn_of_closed_hosts(&closed, sink);
+    let view = status::after_election(&etcd).await?;
+    let note = |level, text| {
+        let host = None;
+        sink.emit(RunEvent::Note { level, text, host });
+    };
+    for alarm in &view.alarms {
+        let text = format!("etcd has raised an alarm: {alarm}");
+        note(MessageLevel::Warning, text);
+    }
+    let source = source(&etcd, &view, sink).await?;
+    if source.without_majority {
+        let text = "quorum is lost: the latest writes may be missing from this snapshot";
+        note(MessageLevel::Warning, text.to_owned());
+    }
+    let (member, revision) = (source.member.label(), source.revision);
+    let text = format!("taking the snapshot from {member}, revision {revision}");
+    note(MessageLevel::Info, text);
+    Ok((etcd, source))
+}
+
+async fn source(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    sink: &dyn EventSink,
+) -> Result<SnapshotMember, StepFailure> {
+    let chosen = SnapshotMember::choose_member(etcd, view, sink).await;
+    let chosen =
+        chosen.map_err(|difference| corruption::refuse_without_majority(&difference, view))?;
+    chosen.ok_or_else(|| {
+        let failure = StepFailure::new("no etcd member answers, so no snapshot can be taken");
+        view.members
+            .iter()
+            .fold(failure, |f, s| f.hint(describe_unhealthy(s)))
+            .hint("if a disk still has an etcd data directory, you can copy the database from it: member/snap/db")
+    })
+}
+
+fn describe_unhealthy(seen: &ObservedMember) -> String {
+    match &seen.health {
+        kopsrun_cluster::MemberHealth::Sick { reason } => {
+            format!("{}: {reason}", seen.member.label())
+        }
+        _ => format!("{}: not started", seen.member.label()),
+    }
+}
+
+/// What was found in a set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SnapshotVerdict {
+    /// One sentence each; empty: the set is sound.
+    pub wrong: Vec<String>,
+    /// It couldn't be opened, so nothing is known of it.
+    pub locked: bool,
+}
+
+/// Read everything in a set and compare it with the manifest. A set that is damaged loses its proof.
+pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
+    let mut verdict = SnapshotVerdict::default();
+    for archive in &set.manifest.nodes {
+        if let Err(error) = set.read_verified_archive(&archive.node, keys) {
+            verdict.add(error);
+        }
+    }
+    for missing in &set.manifest.missing {
+        let text = format!("{} is missing: {}", missing.node, missing.reason);
+        verdict.wrong.push(text);
+    }
+    if let Some(snapshot) = &set.manifest.snapshot
+        && let Err(error) = open(set, snapshot, keys)
+    {
+        verdict.add(error);
+    }
+    if !verdict.wrong.is_empty()
+        && !verdict.locked
+        && let Err(error) = set.revoke()
+    {
+        verdict.add(error);
+    }
+    verdict
+}
+
+impl SnapshotVerdict {
+    fn add(&mut self, error: BackupError) {
+        let sentence = match error {
+            BackupError::Refused { message, hints } => {
+                self.locked = true;
+                std::iter::once(message)
+                    .chain(hints)
+                    .collect::<Vec<_>>()
+                    .join("; ")
+            }
+            other => other.to_string(),
+        };
+        // What opens none of the files is told once.
+        if !self.locked || self.wrong.is_empty() {
+            self.wrong.push(sentence);
+        }
+    }
+}
+
+/// The snapshot of a set, after it was read page by page and compared with the manifest.
+pub(crate) fn open(
+    set: &BackupSet,
+    told: &manifest::SnapshotManifest,
+    keys: &DecryptionKeys,
+) -> Result<PlainFile, BackupError> {
+    let opened = set.open(&told.file, keys)?;
+    let damaged = |reason: String| BackupError::Damaged {
+        path: set.dir.entry(&told.file),
+        reason,
+    };
+    let found = check(opened.path()).map_err(|why| damaged(why.to_string()))?;
+    if !found.members.is_empty() && !found.members.contains(&told.member_id) {
+        return Err(damaged(format!(
+            "the snapshot is from another cluster: its source member {} is not in its member list ({})",
+            told.member_id,
+            found.members.join(", ")
+        )));
+    }
+    let same =
+        (found.size, &found.sha256, &found.summary) == (told.size, &told.sha256, &told.summary);
+    match same {
+        true => Ok(opened),
+        false => Err(damaged(format!(
+            "the snapshot is valid but doesn't match the manifest: SHA-256 is {}, expected {}",
+            found.sha256, told.sha256
+        ))),
+    }
+}

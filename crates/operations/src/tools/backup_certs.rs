@@ -1,0 +1,294 @@
+//! `backup certs` and `restore certs`: which hosts, what is compared, what is asked.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::engine::run_identity::lock_machines;
+use crate::facts::certs::etcd_files;
+use crate::facts::cluster_identity;
+use crate::wording::count_of;
+use futures::future::join_all;
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions, SetEncryption};
+use kopsrun_cluster::RemoteHostError;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+impl From<BackupError> for StepFailure {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Refused { message, hints } => Self { message, hints },
+            BackupError::RemoteHost(error) => error.into(),
+            BackupError::NoSet { ref sets, .. } => {
+                let hint = match sets.is_empty() {
+                    true => "take one while the nodes are healthy: kopsrun backup certs".to_owned(),
+                    false => format!("available sets: {}", sets.join(", ")),
+                };
+                Self::new(error.to_string()).hint(hint)
+            }
+            BackupError::Damaged { .. } => Self::new(error.to_string())
+                .hint("choose another set with --set NAME; to list them: kopsrun backup list"),
+            BackupError::Store { denied: true, .. } => Self::new(error.to_string()).hint(
+                "S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
+            ),
+            other => Self::new(other.to_string()),
+        }
+    }
+}
+
+/// Archive the certificates of `hosts`; hosts that fail are named in the set, which then is partial.
+pub async fn take(
+    site: &ClusterSite,
+    hosts: &[String],
+    paths: &[String],
+    seal: &SetEncryption,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
+    // Paths that the operator has chosen stand alone.
+    let remotes = Vec::from_iter(
+        connected
+            .iter()
+            .flatten()
+            .filter(|_| paths == kopsrun_backup::PATHS),
+    );
+    let etcd = etcd_files::list_for_backup(site, &remotes, false).await;
+    let nodes = hosts
+        .iter()
+        .cloned()
+        .zip(connected.into_iter().map(|result| {
+            result.map_err(|why| {
+                let StepFailure { message, hints } = why.into();
+                RemoteHostError { message, hints }
+            })
+        }))
+        .collect();
+    Ok(kopsrun_backup::take(
+        &site.backups,
+        paths,
+        &etcd,
+        nodes,
+        &site.roles(),
+        seal,
+        sink,
+    )
+    .await?)
+}
+
+/// What `restore certs` is asked to do.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreCertsOptions {
+    pub node: String,
+    /// Name of a set; none: the newest that has the node.
+    pub set: Option<String>,
+    pub options: RestoreOptions,
+    /// Don't ask before the first change.
+    pub yes: bool,
+}
+
+/// What came of it.
+#[derive(Debug, Clone)]
+pub struct RestoredCerts {
+    pub set: String,
+    /// Paths that changed, or would change under `check`.
+    pub changed: Vec<String>,
+    /// The person said no.
+    pub declined: bool,
+}
+
+/// Why nothing, or not everything, was put back.
+#[derive(Debug, Clone)]
+pub enum RestoreFailure {
+    /// Nothing was changed: it would do harm, or there is nothing to restore from.
+    Refused(StepFailure),
+    /// Nothing was changed: the node can't be entered.
+    Unreachable(StepFailure),
+    /// Nothing was changed: another run works on the cluster.
+    Locked(StepFailure),
+    /// It failed while files were written.
+    Failed(StepFailure),
+}
+
+impl RestoreFailure {
+    pub fn failure(&self) -> &StepFailure {
+        match self {
+            Self::Refused(failure)
+            | Self::Unreachable(failure)
+            | Self::Locked(failure)
+            | Self::Failed(failure) => failure,
+        }
+    }
+}
+
+/// Put the certificates of a node back: compared first, shown, asked, written.
+pub async fn restore(
+    site: &ClusterSite,
+    what: &RestoreCertsOptions,
+    holder: &LockHolder,
+    sink: &dyn EventSink,
+) -> Result<RestoredCerts, RestoreFailure> {
+    let _lock = match what.options.check {
+        true => None,
+        false => Some(
+            lock_machines(site, holder)
+                .await
+                .map_err(|error| RestoreFailure::Locked(lock_failure(&error)))?,
+        ),
+    };
+    let refused = |failure: StepFailure| RestoreFailure::Refused(failure);
+    let set = cluster_identity::newest(site, &what.node, what.set.as_deref())
+        .await
+        .map_err(refused)?;
+    let name = set.manifest.set.clone();
+    // What is damaged is told before anything is connected.
+    let (_, archive) = set
+        .read_verified_archive(&what.node, &site.backup_keys)
+        .map_err(|error| refused(error.into()))?;
+    let mut options = what.options.clone();
+    options.keys = site.backup_keys.clone();
+    // A complete set holds settings too; they come back with the whole cluster, not with its certificates.
+    if options.only.is_empty() && set.manifest.cluster.is_some() {
+        options.only = kopsrun_backup::PATHS
+            .iter()
+            .map(|&path| path.to_owned())
+            .chain(
+                archive
+                    .etcd_files
+                    .certificates
+                    .iter()
+                    .map(ToString::to_string),
+            )
+            .collect();
+    }
+    warn_of_left_out_files(&set, &what.node, &options.only, sink);
+    let live = match what.options.force_ca {
+        true => BTreeMap::new(),
+        false => live_authorities(site, &set, &what.node)
+            .await
+            .map_err(refused)?,
+    };
+    let remote = site.host(&what.node).await.map_err(|error| match error {
+        LinkFailure::Config(failure) => RestoreFailure::Refused(failure),
+        LinkFailure::Link(error) => RestoreFailure::Unreachable(error.into()),
+    })?;
+    let look = RestoreOptions {
+        check: true,
+        ..options.clone()
+    };
+    let shown: &dyn EventSink = if what.options.check { sink } else { &NullSink };
+    let changed = kopsrun_backup::restore(&set, &remote, &live, &look, shown)
+        .await
+        .map_err(|halfway| refused(halfway.error.into()))?;
+    let restored = |declined| RestoredCerts {
+        set: name.clone(),
+        changed: changed.clone(),
+        declined,
+    };
+    if what.options.check || changed.is_empty() {
+        return Ok(restored(false));
+    }
+    if !what.yes {
+        let question = format!(
+            "Write {} from {name} to {}?",
+            count_of(changed.len(), "file"),
+            what.node
+        );
+        if !site.confirm(question, changed.clone()).await {
+            return Ok(restored(true));
+        }
+    }
+    kopsrun_backup::restore(&set, &remote, &live, &options, sink)
+        .await
+        .map_err(|halfway| partial_restore_failure(halfway, changed.len()))?;
+    Ok(restored(false))
+}
+
+/// An API server doesn't start from its manifest or unit without the files that it names.
+fn warn_of_left_out_files(set: &BackupSet, node: &str, only: &[String], sink: &dyn EventSink) {
+    let named = set
+        .manifest
+        .node(node)
+        .into_iter()
+        .flat_map(|archive| &archive.named_files);
+    let (chosen, left_out): (Vec<_>, Vec<_>) = named.partition(|named| {
+        only.iter()
+            .any(|path| Path::new(&*named.file).starts_with(path))
+    });
+    let paths: BTreeSet<&str> = left_out.iter().map(|named| named.file.as_str()).collect();
+    if !paths.is_empty() && chosen.iter().any(|named| named.flag.is_empty()) {
+        sink.warn(
+            Some(node),
+            format!(
+                "the API server also needs files that --only does not select: {}",
+                Vec::from_iter(paths).join(", ")
+            ),
+        );
+    }
+}
+
+fn lock_failure(error: &LockError) -> StepFailure {
+    let failure = StepFailure::new(error.to_string());
+    match error {
+        LockError::Held { .. } => failure.hint("wait for that run to finish, or stop it"),
+        LockError::Io { .. } => failure,
+    }
+}
+
+/// A restore that failed while it wrote `all` files.
+fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailure {
+    let mut failure: StepFailure = halfway.error.into();
+    failure.message = format!(
+        "{} of {all} files were written, then: {}",
+        halfway.written.len(),
+        failure.message
+    );
+    RestoreFailure::Failed(failure.hint(
+        "each file is either unchanged or fully restored: fix the cause, then run this command again",
+    ))
+}
+
+/// Public keys of the authorities in the archive, as other nodes have them now.
+async fn live_authorities(
+    site: &ClusterSite,
+    set: &BackupSet,
+    node: &str,
+) -> Result<BTreeMap<String, String>, StepFailure> {
+    let archive = set.manifest.node(node).ok_or_else(|| {
+        StepFailure::new(format!("{node} is not in the backup {}", set.manifest.set))
+    })?;
+    let wanted: Vec<&str> = archive.authorities().into_keys().collect();
+    let mut live = BTreeMap::new();
+    let others = set
+        .manifest
+        .nodes
+        .iter()
+        .map(|n| &n.node)
+        .filter(|n| *n != node);
+    for other in others {
+        if wanted.iter().all(|path| live.contains_key(*path)) {
+            break;
+        }
+        let Ok(remote) = site.host(other).await else {
+            continue;
+        };
+        for path in &wanted {
+            if let Ok(Some(content)) = remote.read(path).await
+                && let Some(info) = CertificateInfo::read(content.expose())
+            {
+                live.entry((*path).to_owned()).or_insert(info.spki_sha256);
+            }
+        }
+    }
+    if !wanted.is_empty() && live.is_empty() {
+        return Err(StepFailure::new(format!(
+            "the CA in the backup of {node} can't be compared with the cluster's CA: no other node could be read"
+        ))
+        .hint(format!(
+            "check that {} belongs to this cluster: kopsrun backup show {}",
+            set.manifest.set, set.manifest.set
+        ))
+        .hint("start another node first; or, if you are sure that the CA is correct: --force-ca"));
+    }
+    Ok(live)
+}

@@ -1,0 +1,149 @@
+//! The machine that downloads a bundle's content, in a directory that is removed afterwards. Its work is in `download.sh`.
+
+use super::image_name::ImageName;
+use super::image_store::LOCAL_FLAG;
+use super::platform::MachinePlatform;
+use crate::engine::StepFailure;
+use crate::facts::copy_binary::{self, SHA256};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_safe_types::foreign::FileName;
+use serde_json::Value as Json;
+use std::fmt::Write as _;
+use std::path::Path;
+
+/// Readable for all: apt downloads as another user.
+const MAKE_DIRECTORY: &str =
+    r#"d=$(mktemp -d /var/tmp/kopsrun-bundle.XXXXXX) && chmod 755 "$d" && echo "$d""#;
+
+pub(super) struct ConnectedMachine {
+    remote: RemoteHost,
+    pub(super) platform: MachinePlatform,
+    work: String,
+    /// The variables of the script.
+    settings: String,
+}
+
+impl ConnectedMachine {
+    /// `minor`: `v1.35`
+    pub(super) async fn begin(
+        remote: RemoteHost,
+        repository: &str,
+        minor: &str,
+    ) -> Result<Self, StepFailure> {
+        let platform = MachinePlatform::read_from(&remote).await?;
+        let work = remote.script(MAKE_DIRECTORY).await?.trim().to_owned();
+        let settings = format!(
+            "work={} manager={} platform=linux/{} repository={} minor={minor}",
+            quote(&work),
+            platform.format.manager(),
+            platform.architecture,
+            quote(repository.trim_end_matches('/')),
+        );
+        Ok(Self {
+            remote,
+            platform,
+            work,
+            settings,
+        })
+    }
+
+    pub(super) async fn remove_directory(&self) -> Result<(), StepFailure> {
+        self.call("remove_work").await.map(drop)
+    }
+
+    /// The lines that a function of the script prints.
+    async fn call(&self, line: &str) -> Result<Vec<String>, StepFailure> {
+        let functions = include_str!("download.sh");
+        let script = [&self.settings, SHA256, LOCAL_FLAG, functions, line].join("\n");
+        let printed = self.remote.script(&script).await.map_err(|mut why| {
+            why.message = why.message.replacen(" shell: non-zero return code:", "", 1);
+            why
+        })?;
+        Ok(printed.lines().map(str::to_owned).collect())
+    }
+
+    pub(super) async fn list_versions(&self) -> Result<Vec<EtcdVersion>, StepFailure> {
+        let lines = self.call("list_versions").await?;
+        Ok(lines
+            .iter()
+            .filter_map(|line| EtcdVersion::parse(line))
+            .collect())
+    }
+
+    /// The names of the files in `packages/`.
+    pub(super) async fn download_packages(
+        &self,
+        version: EtcdVersion,
+        others: &[String],
+    ) -> Result<Vec<FileName>, StepFailure> {
+        let others: Vec<String> = others.iter().map(|name| quote(name)).collect();
+        let names = self
+            .call(&format!("download_packages {version} {}", others.join(" ")))
+            .await?;
+        Ok(names.iter().map(|name| FileName::made_of(name)).collect())
+    }
+
+    /// What the downloaded kubeadm needs under this `ClusterConfiguration`.
+    pub(super) async fn list_images(
+        &self,
+        configuration: &Json,
+    ) -> Result<Vec<ImageName>, StepFailure> {
+        let text = quote(&configuration.to_string());
+        let lines = self
+            .call(&format!("printf %s {text} >kubeadm.yaml; list_images"))
+            .await?;
+        let names = lines.into_iter().map(ImageName::try_from);
+        names.collect::<Result<_, _>>().map_err(StepFailure::new)
+    }
+
+    /// `mirrors`: as `containerd_registries_mirrors`. A mirror that doesn't answer is skipped.
+    pub(super) async fn set_mirrors(&self, mirrors: &Json) -> Result<(), StepFailure> {
+        let mut script = "mkdir mirrors".to_owned();
+        for registry in mirrors.as_array().into_iter().flatten() {
+            let dir = FileName::made_of(registry["prefix"].as_str().unwrap_or_default());
+            let (dir, text) = (
+                quote(&format!("mirrors/{dir}")),
+                quote(&hosts_toml(registry)),
+            );
+            write!(
+                script,
+                "; mkdir -p {dir}; printf %s {text} >{dir}/hosts.toml"
+            )
+            .ok();
+        }
+        self.call(&script).await.map(drop)
+    }
+
+    pub(super) async fn download_image(
+        &self,
+        image: &ImageName,
+        to: &Path,
+    ) -> Result<(), StepFailure> {
+        self.call(&format!("download_image {image} image.tar"))
+            .await?;
+        self.fetch_file("image.tar", to).await
+    }
+
+    /// `path`: below the work directory.
+    pub(super) async fn fetch_file(&self, path: &str, to: &Path) -> Result<(), StepFailure> {
+        copy_binary::download_binary(&self.remote, &format!("{}/{path}", self.work), to).await
+    }
+}
+
+/// Strings and booleans are the same in JSON and TOML.
+fn hosts_toml(registry: &Json) -> String {
+    let mut text = String::new();
+    for mirror in registry["mirrors"].as_array().into_iter().flatten() {
+        writeln!(
+            text,
+            "[host.{}]\ncapabilities = [\"pull\", \"resolve\"]",
+            mirror["host"]
+        )
+        .ok();
+        for key in ["skip_verify", "override_path"] {
+            writeln!(text, "{key} = {}", mirror[key] == true).ok();
+        }
+    }
+    text
+}

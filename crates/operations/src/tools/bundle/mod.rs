@@ -1,0 +1,194 @@
+//! Clusters without access to package repositories and registries.
+//!
+//! This file makes a bundle on a connected machine. `supply` gives its content to hosts. `peer_images` does without a bundle.
+
+mod archive;
+mod connected_machine;
+pub(crate) mod image_name;
+pub(crate) mod image_store;
+pub(crate) mod peer_images;
+mod platform;
+pub(crate) mod supply;
+mod wanted_content;
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::spec::ClusterSpec;
+use archive::{BundleArchive, BundleFile, BundleManifest};
+use connected_machine::ConnectedMachine;
+use image_name::ImageName;
+use kopsrun_backup::archive::digest;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_safe_types::foreign::{FileName, JoinName};
+use serde::Serialize;
+use std::fs;
+use std::path::{Path, PathBuf};
+use tokio_util::sync::CancellationToken;
+use wanted_content::WantedContent;
+
+#[derive(Debug, Clone)]
+pub struct BundleOptions {
+    /// `v1.35` or `v1.35.1`; none: `kube_version`.
+    pub to: Option<String>,
+    /// The connected machine: a host of the inventory, or `localhost`.
+    pub host: String,
+    /// More images and packages than the cluster itself needs.
+    pub images: Vec<String>,
+    pub packages: Vec<String>,
+    /// For nodes that have a registry.
+    pub no_images: bool,
+    /// On the controller. The bundle's name says what it is for.
+    pub directory: PathBuf,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub struct BundleSummary {
+    pub file: PathBuf,
+    pub sha256: String,
+    pub size: u64,
+    pub version: String,
+    pub platform: String,
+    pub packages: Vec<String>,
+    pub images: Vec<String>,
+}
+
+/// Connects to no node. An earlier bundle of the same name is replaced when the new one is whole.
+pub async fn create_bundle(
+    site: &ClusterSite,
+    options: &BundleOptions,
+    sink: &dyn EventSink,
+    stop: &CancellationToken,
+) -> Result<BundleSummary, StepFailure> {
+    let wanted = WantedContent::read(site, &ClusterSpec::read(site)?, options)?;
+    for image in &wanted.images.always_pulled {
+        let text = format!(
+            "a manifest always pulls {image}, so its pods won't start without a registry: set imagePullPolicy to IfNotPresent"
+        );
+        emit_note(sink, MessageLevel::Warning, text);
+    }
+    let mut remote = site.host(&options.host).await?;
+    // The nodes' `ansible_user` is no reason to use sudo on the controller.
+    if options.host == "localhost" && !site.request.escalate.enabled {
+        remote.escalate = None;
+    }
+    let directory =
+        fs::create_dir_all(&options.directory).and_then(|()| options.directory.canonicalize());
+    let directory = directory.map_err(|error| file_failure(&options.directory, &error))?;
+    let name = format!(".kopsrun-bundle-{}", std::process::id());
+    let collected = directory.entry(name);
+    let made = async {
+        let machine = ConnectedMachine::begin(remote, &wanted.repository, &wanted.minor()).await?;
+        let download = download_content(&machine, &wanted, &collected, sink);
+        let manifest = stop.run_until_cancelled(download).await;
+        if let Err(why) = machine.remove_directory().await {
+            emit_note(sink, MessageLevel::Warning, why.message);
+        }
+        let manifest = manifest.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))?;
+        write_archive(manifest, &collected, &directory)
+    };
+    let made = made.await;
+    fs::remove_dir_all(&collected).ok();
+    made
+}
+
+fn emit_note(sink: &dyn EventSink, level: MessageLevel, text: String) {
+    let host = None;
+    sink.emit(RunEvent::Note { level, text, host });
+}
+
+fn file_failure(path: &Path, error: &std::io::Error) -> StepFailure {
+    StepFailure::new(format!("{}: {error}", path.display()))
+}
+
+async fn download_content(
+    machine: &ConnectedMachine,
+    wanted: &WantedContent,
+    into: &Path,
+    sink: &dyn EventSink,
+) -> Result<BundleManifest, StepFailure> {
+    let describe = |name: FileName, image: Option<ImageName>| {
+        let path = into.entry(&name);
+        let (sha256, _) = digest(&path).map_err(|error| file_failure(&path, &error))?;
+        Ok::<_, StepFailure>(BundleFile {
+            name,
+            sha256,
+            image,
+        })
+    };
+    let offered = machine.list_versions().await.map_err(|why| {
+        why.hint(format!("check that {} is released, and that the machine reaches its package sources and `kube_package_repository`", wanted.minor()))
+    })?;
+    let version = wanted.choose_version(&offered)?;
+    let text = format!(
+        "downloading the packages of v{version} for {}",
+        machine.platform
+    );
+    emit_note(sink, MessageLevel::Info, text);
+    let mut files = Vec::new();
+    for name in machine
+        .download_packages(version, &wanted.packages(machine.platform.format))
+        .await?
+    {
+        machine
+            .fetch_file(&format!("packages/{name}"), &into.entry(&name))
+            .await?;
+        files.push(describe(name, None)?);
+    }
+    let mut images = wanted.images.names.clone();
+    if wanted.has_images {
+        images.extend(
+            machine
+                .list_images(&wanted.kubeadm_configuration(version))
+                .await?,
+        );
+    }
+    machine.set_mirrors(&wanted.mirrors).await?;
+    for (number, image) in (1..).zip(images) {
+        emit_note(sink, MessageLevel::Info, format!("downloading {image}"));
+        let name = FileName::made_of(&format!("image-{number}.tar"));
+        machine.download_image(&image, &into.entry(&name)).await?;
+        files.push(describe(name, Some(image))?);
+    }
+    Ok(BundleManifest {
+        format: archive::FORMAT,
+        version: version.to_string(),
+        platform: machine.platform.clone(),
+        files,
+    })
+}
+
+fn write_archive(
+    manifest: BundleManifest,
+    from: &Path,
+    directory: &Path,
+) -> Result<BundleSummary, StepFailure> {
+    let (version, platform) = (
+        format!("v{}", manifest.version),
+        manifest.platform.to_string(),
+    );
+    let path = directory.entry(format!(
+        "kubernetes-{version}-{}.tar",
+        platform.replace(' ', "-")
+    ));
+    let bundle = BundleArchive { path, manifest };
+    let written = bundle.write(from).and_then(|()| digest(&bundle.path));
+    let (sha256, size) = written.map_err(|error| file_failure(&bundle.path, &error))?;
+    let files = &bundle.manifest.files;
+    let is_package = |name: &String| matches!(name.rsplit('.').next(), Some("deb" | "rpm"));
+    Ok(BundleSummary {
+        packages: files
+            .iter()
+            .map(|file| file.name.to_string())
+            .filter(is_package)
+            .collect(),
+        images: files
+            .iter()
+            .filter_map(|file| Some(file.image.as_ref()?.to_string()))
+            .collect(),
+        file: bundle.path,
+        sha256,
+        size,
+        version,
+        platform,
+    })
+}

@@ -1,0 +1,293 @@
+//! Hosts get packages and images from the bundle that their variable `kube_bundle` names.
+
+use super::archive::BundleArchive;
+use super::image_name::ImageName;
+use super::image_store::NodeImageStore;
+use super::platform::MachinePlatform;
+use crate::engine::groups;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::copy_binary;
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_safe_types::foreign::JoinName;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// On the hosts: a directory for each version, with the packages and the script `install`. The roles look for that script.
+const PACKAGES: &str = "/var/lib/kopsrun/bundle";
+/// All hosts share the controller's network link.
+const HOSTS_AT_ONCE: usize = 10;
+const FILES_AT_ONCE: usize = 4;
+
+/// What a bundle must have.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum BundleVersion<'a> {
+    /// This version of Kubernetes, with or without a `v`.
+    Required(&'a str),
+    /// Another version will do for the container runtime: binaries and images can come from a healthy node.
+    Preferred(&'a str),
+}
+
+/// A host and its bundle, which is unpacked and verified.
+pub(crate) struct HostBundle {
+    remote: RemoteHost,
+    is_plane: bool,
+    archive: BundleArchive,
+    unpacked: PathBuf,
+}
+
+/// Of the hosts that have a bundle. Without `kube_bundle` it is empty, and does nothing.
+#[derive(Default)]
+pub(crate) struct BundleSupply(Vec<HostBundle>);
+
+impl BundleSupply {
+    /// Changes nothing on the hosts. Refuses a bundle that is damaged, or made for other machines.
+    pub(crate) async fn find(
+        cx: &RunContext,
+        hosts: &[String],
+        version: BundleVersion<'_>,
+    ) -> Result<Self, StepFailure> {
+        let found = hosts.iter().map(|host| find_bundle(cx, host, version));
+        let supply = Self(try_join_all(found).await?.into_iter().flatten().collect());
+        for bundle in supply.distinct_bundles() {
+            let (archive, dir) = (bundle.archive.clone(), bundle.unpacked.clone());
+            let unpacked = tokio::task::spawn_blocking(move || archive.unpack(&dir)).await;
+            unpacked.map_err(|error| StepFailure::new(error.to_string()))??;
+        }
+        Ok(supply)
+    }
+
+    fn distinct_bundles(&self) -> Vec<&HostBundle> {
+        let mut all: Vec<&HostBundle> = self.0.iter().collect();
+        all.sort_by_key(|one| &one.unpacked);
+        all.dedup_by_key(|one| one.unpacked.clone());
+        all
+    }
+
+    /// For the plan.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let describe = |one: &HostBundle| {
+            let (path, manifest) = (one.archive.path.display(), &one.archive.manifest);
+            let (version, platform) = (&manifest.version, &manifest.platform);
+            format!("the bundle {path} is used (v{version}, {platform}); its hashes are verified")
+        };
+        self.distinct_bundles().into_iter().map(describe).collect()
+    }
+
+    pub(crate) fn for_host(&self, host: &str) -> Option<&HostBundle> {
+        self.0.iter().find(|one| one.remote.name == host)
+    }
+
+    pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
+        run_limited(
+            self.0.iter().map(HostBundle::copy_packages).collect(),
+            HOSTS_AT_ONCE,
+        )
+        .await
+    }
+
+    /// containerd must be running.
+    pub(crate) async fn import_images(&self) -> Result<(), StepFailure> {
+        run_limited(
+            self.0.iter().map(HostBundle::import_images).collect(),
+            HOSTS_AT_ONCE,
+        )
+        .await
+    }
+}
+
+async fn run_limited(
+    work: Vec<impl Future<Output = Result<(), StepFailure>>>,
+    at_once: usize,
+) -> Result<(), StepFailure> {
+    stream::iter(work)
+        .buffer_unordered(at_once)
+        .try_collect()
+        .await
+}
+
+impl HostBundle {
+    pub(crate) fn has_version(&self, version: &str) -> bool {
+        self.archive.manifest.version == version.trim_start_matches('v')
+    }
+
+    pub(crate) fn list_images(&self) -> Vec<&ImageName> {
+        let files = self.archive.manifest.files.iter();
+        files.filter_map(|file| file.image.as_ref()).collect()
+    }
+
+    fn directory(&self) -> String {
+        format!("{PACKAGES}/v{}", self.archive.manifest.version)
+    }
+
+    /// Installs nothing. The script comes last, so a directory that has it is complete.
+    pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
+        let (remote, dir, manifest) = (&self.remote, self.directory(), &self.archive.manifest);
+        remote
+            .script(&format!("mkdir -p {dir} && rm -f {dir}/install"))
+            .await?;
+        let dir = &dir;
+        let packages = manifest.files.iter().filter(|file| file.image.is_none());
+        let sent = packages.map(|file| async move {
+            let (to, from) = (
+                format!("{dir}/{}", file.name),
+                self.unpacked.entry(&file.name),
+            );
+            Ok(remote.send(&to, &from, "0644").await?)
+        });
+        run_limited(sent.collect(), FILES_AT_ONCE).await?;
+        let script = format!(
+            "#!/bin/sh\nmanager={} version={}\n{}",
+            manifest.platform.format.manager(),
+            manifest.version,
+            include_str!("install.sh")
+        );
+        let (path, rights) = (format!("{dir}/install"), ["0755", "root", "root"]);
+        remote
+            .write(&path, script.as_bytes(), rights, false)
+            .await?;
+        Ok(())
+    }
+
+    /// After [`Self::copy_packages`].
+    pub(crate) async fn install_packages(&self, names: &[&str]) -> Result<(), StepFailure> {
+        let names: Vec<String> = names.iter().map(|name| quote(name)).collect();
+        let script = format!("sh {}/install {}", self.directory(), names.join(" "));
+        self.remote.script(&script).await?;
+        Ok(())
+    }
+
+    /// Those that the host lacks. containerd must be running.
+    pub(crate) async fn import_images(&self) -> Result<(), StepFailure> {
+        let store = NodeImageStore {
+            remote: &self.remote,
+            architecture: &self.archive.manifest.platform.architecture,
+        };
+        let present = store.list_images().await?;
+        for file in &self.archive.manifest.files {
+            if let Some(image) = &file.image
+                && !present.contains_key(image)
+                && (self.is_plane || !image.is_of_control_plane())
+            {
+                store
+                    .import_archive(&self.unpacked.entry(&file.name))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn find_bundle(
+    cx: &RunContext,
+    host: &String,
+    version: BundleVersion<'_>,
+) -> Result<Option<HostBundle>, StepFailure> {
+    let named = (cx.site.value)(host, "kube_bundle")?.unwrap_or_default();
+    if named.is_null() || named == "" {
+        return Ok(None);
+    }
+    let named = named.as_str().ok_or_else(|| {
+        StepFailure::new(format!("{host}: `kube_bundle` is {named}, but must be the path of a bundle or of a directory of bundles"))
+    })?;
+    let base = (cx.site.variable)(host, "inventory_dir").unwrap_or_default();
+    // Our own path, or the operator's.
+    let bundles = open_bundles(&Path::new(&base).join(named))?;
+    let remote = cx.site.host(host).await?;
+    let platform = MachinePlatform::read_from(&remote).await?;
+    let archive = choose_bundle(&bundles, host, &platform, version)?.clone();
+    let name = format!("bundle{}", archive.path.display());
+    Ok(Some(HostBundle {
+        unpacked: copy_binary::binary_cache_dir(&cx.run).entry(name),
+        is_plane: groups::planes(&cx.site).contains(host),
+        archive,
+        remote,
+    }))
+}
+
+/// One file, or all `*.tar` of a directory.
+fn open_bundles(path: &Path) -> Result<Vec<BundleArchive>, StepFailure> {
+    let Ok(entries) = fs::read_dir(path) else {
+        return Ok(vec![BundleArchive::open(path)?]);
+    };
+    let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    files.retain(|file| file.extension().is_some_and(|end| end == "tar"));
+    files.sort();
+    if files.is_empty() {
+        let why = format!(
+            "`kube_bundle` names {}, which has no *.tar file",
+            path.display()
+        );
+        return Err(
+            StepFailure::new(why).hint("create a bundle on a connected machine: kopsrun bundle")
+        );
+    }
+    files.iter().map(|file| BundleArchive::open(file)).collect()
+}
+
+fn choose_bundle<'a>(
+    bundles: &'a [BundleArchive],
+    host: &str,
+    platform: &MachinePlatform,
+    wanted: BundleVersion<'_>,
+) -> Result<&'a BundleArchive, StepFailure> {
+    let (BundleVersion::Required(version) | BundleVersion::Preferred(version)) = wanted;
+    let version = version.trim_start_matches('v');
+    let mut usable = bundles
+        .iter()
+        .filter(|one| one.manifest.platform == *platform);
+    let exact = usable.clone().find(|one| one.manifest.version == version);
+    let other = usable
+        .next_back()
+        .filter(|_| matches!(wanted, BundleVersion::Preferred(_)));
+    exact.or(other).ok_or_else(|| {
+        let failure = StepFailure::new(format!(
+            "{host} needs a bundle with v{version} for {platform}"
+        ));
+        let found = bundles.iter().map(|BundleArchive { path, manifest }| {
+            format!(
+                "{} has v{} for {}",
+                path.display(),
+                manifest.version,
+                manifest.platform
+            )
+        });
+        found.fold(failure, StepFailure::hint).hint(format!(
+            "create it on a connected machine of that kind: kopsrun bundle --to v{version}"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::archive::tests::write_bundle;
+    use super::BundleVersion::{Preferred, Required};
+    use super::*;
+
+    #[test]
+    fn a_host_gets_only_a_bundle_for_its_distribution_and_architecture() {
+        let dir = tempfile::tempdir().expect("a directory");
+        assert!(open_bundles(dir.path()).is_err());
+        let debian = "debian 12 x86_64 apt";
+        for (version, platform) in [
+            ("1.35.1", debian),
+            ("1.36.2", debian),
+            ("1.37.0", "rocky 9 x86_64 dnf"),
+        ] {
+            write_bundle(dir.path(), version, platform);
+        }
+        let bundles = open_bundles(dir.path()).expect("bundles");
+        let choose = |platform, wanted| {
+            let platform = MachinePlatform::parse(platform).expect("a platform");
+            let found = choose_bundle(&bundles, "node1", &platform, wanted);
+            found.ok().map(|one| one.manifest.version.as_str())
+        };
+        assert_eq!(choose(debian, Required("v1.35.1")), Some("1.35.1"));
+        assert_eq!(choose(debian, Preferred("v1.35.1")), Some("1.35.1"));
+        assert_eq!(choose(debian, Required("1.37.0")), None);
+        assert_eq!(choose(debian, Preferred("1.37.0")), Some("1.36.2"));
+        assert_eq!(choose("debian 13 x86_64 apt", Preferred("1.35.1")), None);
+        assert_eq!(choose("debian 12 aarch64 apt", Preferred("1.35.1")), None);
+    }
+}

@@ -1,0 +1,185 @@
+//! What a bundle must hold, from the inventory and the options. No host is asked.
+
+use super::BundleOptions;
+use super::image_name::{ContainerImages, ImageName};
+use super::platform::BundleFormat;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_language::yaml;
+use serde_json::{Value as Json, json};
+use std::path::Path;
+use std::sync::Arc;
+
+const REPOSITORY: &str = "https://pkgs.k8s.io/core:/stable:";
+
+/// What kubeadm, the kubelet and the roles use beside Kubernetes' packages, which no longer depend on all of them.
+fn system_packages(format: BundleFormat) -> impl Iterator<Item = &'static str> {
+    let own = match format {
+        BundleFormat::Apt => "conntrack iproute2 procps",
+        BundleFormat::Dnf => "conntrack-tools iproute procps-ng",
+    };
+    own.split(' ').chain([
+        "ethtool", "iptables", "kmod", "nftables", "openssl", "socat",
+    ])
+}
+
+pub(super) struct WantedContent {
+    /// Major, minor, and perhaps patch.
+    version: Vec<u32>,
+    pub(super) repository: String,
+    pub(super) mirrors: Json,
+    pub(super) has_images: bool,
+    /// Beside those of kubeadm.
+    pub(super) images: ContainerImages,
+    packages: Vec<String>,
+    spec: ClusterSpec,
+}
+
+impl WantedContent {
+    pub(super) fn read(
+        site: &ClusterSite,
+        spec: &ClusterSpec,
+        options: &BundleOptions,
+    ) -> Result<Self, StepFailure> {
+        if options.host != "localhost" && !site.inventory.has_host(&options.host) {
+            let why = StepFailure::new(format!("{} is not in the inventory", options.host));
+            return Err(why.suggest(&options.host, &site.inventory.hosts()));
+        }
+        let version = match &options.to {
+            Some(to) => to.clone(),
+            None => spec
+                .require_version()
+                .map_err(|why| why.hint("or pass --to"))?
+                .to_string(),
+        };
+        let images = match options.no_images {
+            true => ContainerImages::default(),
+            false => list_own_images(spec, &options.images)?,
+        };
+        // Of the nodes, not of the connected machine.
+        let value = |name| (site.value)(&spec.planes[0], name).map(Option::unwrap_or_default);
+        let runtime = serde_json::from_value(value("container_runtime_packages")?);
+        let runtime: Vec<String> = runtime.unwrap_or_else(|_| vec!["containerd".to_owned()]);
+        Ok(Self {
+            version: parse_version(&version)?,
+            repository: value("kube_package_repository")?
+                .as_str()
+                .unwrap_or(REPOSITORY)
+                .to_owned(),
+            mirrors: value("containerd_registries_mirrors")?,
+            has_images: !options.no_images,
+            images,
+            packages: [runtime, options.packages.clone()].concat(),
+            spec: spec.clone(),
+        })
+    }
+
+    /// `v1.35`
+    pub(super) fn minor(&self) -> String {
+        format!("v{}.{}", self.version[0], self.version[1])
+    }
+
+    pub(super) fn choose_version(
+        &self,
+        offered: &[EtcdVersion],
+    ) -> Result<EtcdVersion, StepFailure> {
+        newest_matching(&self.version, offered).ok_or_else(|| {
+            let wanted: Vec<String> = self.version.iter().map(u32::to_string).collect();
+            let why = StepFailure::new(format!("no package source offers kubeadm {}", wanted.join(".")));
+            match newest_matching(&self.version[..2], offered) {
+                Some(newest) => why.hint(format!("the newest release of {} is v{newest}", self.minor())),
+                None => why.hint("check the version, and that the connected machine reaches `kube_package_repository`"),
+            }
+        })
+    }
+
+    /// Beside kubeadm, kubelet and kubectl.
+    pub(super) fn packages(&self, format: BundleFormat) -> Vec<String> {
+        let system = system_packages(format).map(str::to_owned);
+        system.chain(self.packages.clone()).collect()
+    }
+
+    /// Only the settings that choose images: the connected machine needs to know no more of the cluster.
+    pub(super) fn kubeadm_configuration(&self, version: EtcdVersion) -> Json {
+        let own = &self.spec.cluster_overrides;
+        let image_of = |part: &Json| json!({ "imageRepository": part["imageRepository"], "imageTag": part["imageTag"] });
+        json!({
+            "apiVersion": format!("kubeadm.k8s.io/v1beta{}", if version.minor < 31 { 3 } else { 4 }),
+            "kind": "ClusterConfiguration",
+            "kubernetesVersion": format!("v{version}"),
+            "imageRepository": own["imageRepository"].as_str().unwrap_or(&self.spec.image_repository),
+            "dns": image_of(&own["dns"]),
+            "etcd": { "local": image_of(&own["etcd"]["local"]) },
+        })
+    }
+}
+
+fn list_own_images(spec: &ClusterSpec, extra: &[String]) -> Result<ContainerImages, StepFailure> {
+    let mut images = ContainerImages::default();
+    for file in spec.manifests() {
+        images.collect_from(&read_manifest(file)?);
+    }
+    let balancer = match &spec.endpoint {
+        ApiEndpoint::LocalBalancer { image } => Some(image),
+        ApiEndpoint::External { .. } => None,
+    };
+    for name in extra.iter().chain(balancer) {
+        images
+            .names
+            .insert(ImageName::try_from(name.clone()).map_err(StepFailure::new)?);
+    }
+    Ok(images)
+}
+
+fn parse_version(text: &str) -> Result<Vec<u32>, StepFailure> {
+    let numbers = text
+        .trim_start_matches('v')
+        .split('.')
+        .map(|number| number.parse().ok());
+    let numbers: Option<Vec<u32>> = numbers.collect();
+    numbers
+        .filter(|numbers| (2..=3).contains(&numbers.len()))
+        .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.35 or v1.35.1")))
+}
+
+fn newest_matching(wanted: &[u32], offered: &[EtcdVersion]) -> Option<EtcdVersion> {
+    let is_match = |one: &EtcdVersion| [one.major, one.minor, one.patch].starts_with(wanted);
+    offered.iter().copied().filter(is_match).max()
+}
+
+/// All documents of the file, as a list.
+fn read_manifest(file: &Path) -> Result<Json, StepFailure> {
+    let failed = |why: String| {
+        StepFailure::new(format!("the manifest {} can't be read: {why}", file.display()))
+            .hint("check `kube_network_manifest` and `kube_addon_manifests`; relative paths begin at the inventory")
+    };
+    let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
+    let documents = yaml::parse(&text, &Arc::from(file)).map_err(|fault| failed(fault.message))?;
+    let values = documents
+        .iter()
+        .map(|node| node.value().map(|value| value.to_json()));
+    values
+        .collect::<Result<_, _>>()
+        .map_err(|fault| failed(fault.message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minor_version_means_its_newest_patch_release() {
+        let offered = ["1.3.1", "1.35.9", "1.35.11", "1.35.1", "1.36.0"];
+        let offered: Vec<_> = offered.into_iter().filter_map(EtcdVersion::parse).collect();
+        let choose = |text| newest_matching(&parse_version(text).expect(text), &offered);
+        assert_eq!(choose("v1.35"), EtcdVersion::parse("1.35.11"));
+        assert_eq!(choose("1.35.1"), EtcdVersion::parse("1.35.1"));
+        assert_eq!(choose("1.3"), EtcdVersion::parse("1.3.1"));
+        assert_eq!(choose("1.35.2"), None);
+        for text in ["1", "1.35.", "1.35.1-1", "latest"] {
+            assert!(parse_version(text).is_err(), "{text}");
+        }
+    }
+}

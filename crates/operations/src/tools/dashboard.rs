@@ -1,0 +1,66 @@
+//! The Kubernetes dashboard where it is installed: a way there, and a token for an hour.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::node;
+use kopsrun_cluster::failover_dialer::FailoverDialer;
+use kopsrun_cluster::kube::{KubeClient, Service, TemporaryAccount};
+
+/// An open way to the dashboard.
+pub struct DashboardTunnel {
+    pub dialer: FailoverDialer,
+    pub temporary_account: TemporaryAccount,
+    kube: KubeClient,
+}
+
+/// What the dashboard's services are called; since its version 7 a proxy stands before several of them.
+const NAMES: [&str; 2] = ["kubernetes-dashboard-kong-proxy", "kubernetes-dashboard"];
+
+/// Find the dashboard and let somebody in who may do what `role`, a ClusterRole, allows.
+pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, StepFailure> {
+    let kube = node::open(site).await?;
+    let services = kube.services().await?;
+    let (namespace, name) = find(&services).ok_or_else(|| {
+        StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(format!(
+            "kopsrun looked for the services {}; for another service: kopsrun access tunnel HOST:PORT",
+            NAMES.join(", ")
+        ))
+    })?;
+    let served = kube.endpoints(&namespace, &name).await?;
+    let (address, port) = served.first().ok_or_else(|| {
+        StepFailure::new(format!("the service {namespace}/{name} has no ready pods"))
+            .hint(format!("check its pods: kubectl -n {namespace} get pods"))
+    })?;
+    let dialer = FailoverDialer::new(node::accesses(site).await?.0, address, *port);
+    let tried = dialer.dial().await;
+    tried.map_err(|why| {
+        StepFailure::new(format!(
+            "the dashboard at {address}:{port} is unreachable: {why}"
+        ))
+    })?;
+    let temporary_account = kube.create_temporary_account(role).await?;
+    Ok(DashboardTunnel {
+        dialer,
+        temporary_account,
+        kube,
+    })
+}
+
+/// Namespace and name.
+fn find(services: &[Service]) -> Option<(String, String)> {
+    NAMES.iter().find_map(|wanted| {
+        let named = |service: &&Service| service.metadata.name.as_deref() == Some(*wanted);
+        let meta = &services.iter().find(named)?.metadata;
+        Some((meta.namespace.clone()?, meta.name.clone()?))
+    })
+}
+
+impl DashboardTunnel {
+    /// The token opens nothing any more.
+    pub async fn close(self) -> Result<(), StepFailure> {
+        Ok(self
+            .kube
+            .delete_temporary_account(&self.temporary_account)
+            .await?)
+    }
+}

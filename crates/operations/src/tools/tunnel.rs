@@ -1,0 +1,145 @@
+//! Ports of this machine that lead into the cluster, through any host of it that lives.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups::GROUP;
+use crate::facts::etcd::status;
+use crate::facts::node;
+use kopsrun_cluster::failover_dialer::FailoverDialer;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::{self, PORT};
+use kopsrun_safe_types::secret::Secret;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+/// Where a tunnel leads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TunnelTarget {
+    Api,
+    Etcd,
+    /// An address as the control plane's hosts see it.
+    Address(String, u16),
+}
+
+impl std::str::FromStr for TunnelTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "api" => Ok(Self::Api),
+            "etcd" => Ok(Self::Etcd),
+            _ => text
+                .rsplit_once(':')
+                .filter(|(host, _)| !host.is_empty())
+                .and_then(|(host, port)| {
+                    let host = host.trim_start_matches('[').trim_end_matches(']');
+                    Some(Self::Address(host.to_owned(), port.parse().ok()?))
+                })
+                .ok_or_else(|| "expected api, etcd or HOST:PORT".to_owned()),
+        }
+    }
+}
+
+/// The way there, tried once.
+pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDialer, StepFailure> {
+    let dialer = match end {
+        TunnelTarget::Api => FailoverDialer::new(planes(site).await?, "127.0.0.1", PORT),
+        TunnelTarget::Etcd => {
+            let remotes = status::remotes(site).await;
+            if remotes.is_empty() {
+                return Err(StepFailure::new(format!(
+                    "all hosts in the group '{GROUP}' are unreachable"
+                )));
+            }
+            let accesses = remotes
+                .into_iter()
+                .map(|h| Arc::new(h) as Arc<dyn HostAccess>);
+            FailoverDialer::new(accesses.collect(), "127.0.0.1", 2379)
+        }
+        TunnelTarget::Address(host, port) => {
+            // A host of the inventory is meant by its address.
+            let known = site.inventory.has_host(host);
+            let address = ["ip", "ansible_host"].iter();
+            let address = address
+                .filter(|_| known)
+                .find_map(|v| (site.variable)(host, v));
+            FailoverDialer::new(
+                planes(site).await?,
+                address.as_deref().unwrap_or(host),
+                *port,
+            )
+        }
+    };
+    let tried = dialer.dial().await;
+    tried.map_err(|why| StepFailure::new(format!("the tunnel target is unreachable: {why}")))?;
+    Ok(dialer)
+}
+
+async fn planes(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFailure> {
+    let (accesses, closed) = node::accesses(site).await?;
+    match accesses.is_empty() {
+        true => {
+            Err(StepFailure::new("all control-plane hosts are unreachable").with_causes(&closed))
+        }
+        false => Ok(accesses),
+    }
+}
+
+/// The address of an API server that lives, as this machine reaches its host.
+pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
+    let host = open(site, &TunnelTarget::Api).await?.host();
+    let names = ["ansible_host", "access_ip", "ip"].iter();
+    let address = names.copied().find_map(|name| (site.variable)(&host, name));
+    let address = address.unwrap_or(host);
+    Ok(match address.contains(':') {
+        true => format!("https://[{address}]:{PORT}"),
+        false => format!("https://{address}:{PORT}"),
+    })
+}
+
+/// The administrator's kubeconfig, made out to this address of the API server.
+pub async fn kubeconfig(site: &ClusterSite, server: &str) -> Result<Secret<String>, StepFailure> {
+    let accesses = planes(site).await?;
+    Ok(kube::first_admin(&accesses).await?.kubeconfig(server))
+}
+
+/// Carry connections until `stop`. Each finds its own way, so a host that dies costs the connections through it.
+pub async fn forward_connections(
+    listener: TcpListener,
+    dialer: FailoverDialer,
+    stop: &CancellationToken,
+) {
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = stop.cancelled() => return,
+        };
+        let Ok((mut here, _)) = accepted else {
+            continue;
+        };
+        let dialer = dialer.clone();
+        tokio::spawn(async move {
+            // Who connected sees its connection end; there is nobody else to tell.
+            if let Ok(mut there) = dialer.dial().await {
+                drop(tokio::io::copy_bidirectional(&mut here, &mut there).await);
+            }
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ends_are_named() {
+        let address = |host: &str| Ok(TunnelTarget::Address(host.to_owned(), 80));
+        assert_eq!("api".parse(), Ok(TunnelTarget::Api));
+        assert_eq!("web.internal:80".parse(), address("web.internal"));
+        assert_eq!("[fd00::1]:80".parse(), address("fd00::1"));
+        for wrong in ["node1", ":80", "node1:http", ""] {
+            assert!(wrong.parse::<TunnelTarget>().is_err(), "{wrong}");
+        }
+    }
+}
