@@ -63,11 +63,12 @@ fn agent(root: &Path) -> io::Result<String> {
         .env_remove("CARGO_BUILD_TARGET");
     let ended = xtask.status()?;
     let packed = target.join("agent/kopsrun-agent-x86_64.packed");
-    match ended.success() {
-        true => Ok(packed.display().to_string()),
-        false => Err(io::Error::other(format!(
+    if ended.success() {
+        Ok(packed.display().to_string())
+    } else {
+        Err(io::Error::other(format!(
             "the agent can't be built (set {AGENT} to one that was): {ended}"
-        ))),
+        )))
     }
 }
 

@@ -157,9 +157,10 @@ impl CommandContext {
 
     /// How runs are drawn; those of plays by the callback that settings name, which may not be there.
     pub(crate) fn style(&self, plays: bool) -> Result<TextStyle, CliFailure> {
-        let callbacks = match plays {
-            true => output_settings::settings(self)?,
-            false => output_settings::for_operations(self),
+        let callbacks = if plays {
+            output_settings::settings(self)?
+        } else {
+            output_settings::for_operations(self)
         };
         Ok(TextStyle {
             color: self.color,
@@ -391,9 +392,10 @@ impl CommandContext {
 
     /// Writes a document for machines, over several lines.
     pub(crate) fn print_json(&self, document: &serde_json::Value) -> Result<(), CliFailure> {
-        match self.yaml {
-            true => self.print(&to_nice_yaml(&Value::from_json(document))?),
-            false => self.print(&format!("{document:#}\n")),
+        if self.yaml {
+            self.print(&to_nice_yaml(&Value::from_json(document))?)
+        } else {
+            self.print(&format!("{document:#}\n"))
         }
     }
 

@@ -58,9 +58,10 @@ fn mapping(text: &str, file: &Path) -> Result<IndexMap<String, Value>, CliFailur
     let file: Arc<Path> = Arc::from(file);
     let mut vars = IndexMap::new();
     // JSON has its own rules, such as `__ansible_vault`.
-    let documents = match text.trim_start().starts_with('{') {
-        true => vec![yaml::parse_one(text, &file, &mut Vec::new())?],
-        false => yaml::parse(text, &file)?,
+    let documents = if text.trim_start().starts_with('{') {
+        vec![yaml::parse_one(text, &file, &mut Vec::new())?]
+    } else {
+        yaml::parse(text, &file)?
     };
     for node in documents {
         let Some(entries) = node.as_map() else {

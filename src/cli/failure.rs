@@ -78,9 +78,10 @@ impl CliFailure {
 
     pub(crate) fn unknown_host(name: &str, inventory: &Inventory) -> Self {
         let near = inventory.nearest_hosts(name);
-        let hint = match near.is_empty() {
-            true => "list the hosts: kopsrun inventory --graph".to_owned(),
-            false => format!("did you mean {}?", near.join(" or ")),
+        let hint = if near.is_empty() {
+            "list the hosts: kopsrun inventory --graph".to_owned()
+        } else {
+            format!("did you mean {}?", near.join(" or "))
         };
         Self::new(
             ExitKind::Input,
@@ -92,9 +93,10 @@ impl CliFailure {
     /// A run on no host did nothing, which a script must not take for success.
     pub(crate) fn no_hosts(inventory: &Inventory) -> Self {
         let failure = Self::new(ExitKind::Input, "No hosts matched, nothing to do");
-        failure.hint(match inventory.hosts().is_empty() {
-            true => "the inventory is missing, broken or empty; specify one: -i inventory.yml",
-            false => "list the hosts: kopsrun inventory --graph",
+        failure.hint(if inventory.hosts().is_empty() {
+            "the inventory is missing, broken or empty; specify one: -i inventory.yml"
+        } else {
+            "list the hosts: kopsrun inventory --graph"
         })
     }
 

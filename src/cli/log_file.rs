@@ -85,12 +85,13 @@ impl LogFile {
         let (process, user) = (std::process::id(), &self.user);
         let mut lines = String::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
-            let _infallible = match line.starts_with([' ', '}']) {
-                true => writeln!(lines, "{line}"),
-                false => writeln!(
+            let _infallible = if line.starts_with([' ', '}']) {
+                writeln!(lines, "{line}")
+            } else {
+                writeln!(
                     lines,
                     "{time} p={process} u={user} n=ansible {level}| {line}"
-                ),
+                )
             };
         }
         let _unwritable = (&*self.file).write_all(lines.as_bytes());

@@ -211,9 +211,10 @@ impl OperationArgs {
             }
             Ok(pool.lazy_link(&variables.resolve_target(host, &pool)?))
         };
-        let stores = match self.stores.is_empty() {
-            true => &backup_stores::names(variables.of_all(backup_stores::VARIABLE)),
-            false => &self.stores,
+        let stores = if self.stores.is_empty() {
+            &backup_stores::names(variables.of_all(backup_stores::VARIABLE))
+        } else {
+            &self.stores
         };
         let stores = backup_stores::open(stores, &reach, context)?;
         Ok(ClusterSite {

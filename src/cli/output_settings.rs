@@ -74,9 +74,10 @@ pub(super) fn is_built_in(name: &str) -> bool {
 /// For `exec`, `facts` and records, which settings of callbacks don't change.
 pub(crate) fn for_operations(context: &CommandContext) -> CallbackSettings {
     CallbackSettings {
-        kind: match context.one_line {
-            true => StdoutCallbackKind::Oneline,
-            false => StdoutCallbackKind::Default,
+        kind: if context.one_line {
+            StdoutCallbackKind::Oneline
+        } else {
+            StdoutCallbackKind::Default
         },
         format: ResultFormat {
             verbosity: context.verbosity,

@@ -240,9 +240,10 @@ pub(crate) fn facts(context: &CommandContext) -> FactSettings {
         warnings::show(&text, context);
     }
     let folder = config.path("CACHE_PLUGIN_CONNECTION");
-    let folder = match shared {
-        true => Some(shared_facts(context)),
-        false => kept.then(|| folder.unwrap_or_else(|| own_facts(context))),
+    let folder = if shared {
+        Some(shared_facts(context))
+    } else {
+        kept.then(|| folder.unwrap_or_else(|| own_facts(context)))
     };
     FactSettings {
         gathering,
@@ -286,9 +287,10 @@ pub(crate) fn run(
         let inventory = &request.inventory;
         let result = result.and_then(|summary| {
             let is_idle = !summary.matched_hosts && !summary.interrupted;
-            match is_idle && inventory.hosts().is_empty() && !context.as_ansible {
-                true => Err(PlayError::Refused(CliFailure::no_hosts(inventory).faults)),
-                false => Ok(summary),
+            if is_idle && inventory.hosts().is_empty() && !context.as_ansible {
+                Err(PlayError::Refused(CliFailure::no_hosts(inventory).faults))
+            } else {
+                Ok(summary)
             }
         });
         let code = finish(result, record.as_ref())?;
@@ -380,9 +382,10 @@ struct TerminalAnswerer;
 
 impl PromptAnswerer for TerminalAnswerer {
     fn read_answer(&self, question: &str, echo: bool) -> io::Result<String> {
-        match echo {
-            true => super::prompt::ask_line(question),
-            false => super::prompt::ask_hidden(question),
+        if echo {
+            super::prompt::ask_line(question)
+        } else {
+            super::prompt::ask_hidden(question)
         }
     }
 }

@@ -300,11 +300,12 @@ pub(crate) fn refuse_unused_limit(command: clap::Command, parent: &str) -> clap:
     }
     let refuse = |_: &str| Err::<String, _>("this command can't be limited to some hosts");
     command
-        .mut_args(
-            |option| match option.get_id() == "limit" && option.get_short() == Some('l') {
-                true => option.hide(true).value_parser(refuse),
-                false => option,
-            },
-        )
+        .mut_args(|option| {
+            if option.get_id() == "limit" && option.get_short() == Some('l') {
+                option.hide(true).value_parser(refuse)
+            } else {
+                option
+            }
+        })
         .mut_subcommands(|subcommand| refuse_unused_limit(subcommand, &path))
 }

@@ -13,10 +13,13 @@ impl EventSink for StderrProgress {
         let _closed = match event {
             RunEvent::Progress {
                 text, done, total, ..
-            } if out.is_terminal() => match done == total {
-                true => write!(out, "\r\x1b[K"),
-                false => write!(out, "\r\x1b[K{}", escape_control(&text)),
-            },
+            } if out.is_terminal() => {
+                if done == total {
+                    write!(out, "\r\x1b[K")
+                } else {
+                    write!(out, "\r\x1b[K{}", escape_control(&text))
+                }
+            }
             RunEvent::Note { text, .. } => writeln!(out, "{}", escape_control(&text)),
             _ => Ok(()),
         };

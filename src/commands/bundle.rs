@@ -67,9 +67,10 @@ pub(super) fn run(args: &BundleArgs, context: &CommandContext) -> Result<u8, Cli
     block_on(context, async {
         let made = bundle::create_bundle(&site, &options, &StderrProgress, &context.cancel).await;
         let made = made.map_err(|why| CliFailure {
-            kind: match context.cancel.is_cancelled() {
-                true => ExitKind::Interrupted,
-                false => ExitKind::Failed,
+            kind: if context.cancel.is_cancelled() {
+                ExitKind::Interrupted
+            } else {
+                ExitKind::Failed
             },
             ..why.into()
         })?;

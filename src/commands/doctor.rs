@@ -83,9 +83,10 @@ fn draw(findings: &[DoctorFinding], all: bool) -> ReportText {
                 (tone, format!("{state:<STATE_WIDTH$}")),
                 (LineTone::Strong, format!("{check:<check_width$}")),
             ];
-            let text = match is_of_cluster {
-                true => cause.reason,
-                false => cause.to_string(),
+            let text = if is_of_cluster {
+                cause.reason
+            } else {
+                cause.to_string()
             };
             report.paragraph(lead, LineTone::Plain, &text);
         }

@@ -121,9 +121,10 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
     } else if let Some(pattern) = &what.hosts_of {
         names(&inventory, pattern, args, context)?;
     } else {
-        let text = match args.form.yaml || context.yaml {
-            true => yaml_text(&output::tree(&inventory, &shown)?)?,
-            false => json(&output::list(&inventory, &shown)?),
+        let text = if args.form.yaml || context.yaml {
+            yaml_text(&output::tree(&inventory, &shown)?)?
+        } else {
+            json(&output::list(&inventory, &shown)?)
         };
         match &args.form.output_file {
             // As ansible-inventory writes it: without the last line's end.
@@ -158,9 +159,10 @@ fn names(
 
 impl InventoryFormat {
     fn document(&self, value: &Value, context: &CommandContext) -> Result<String, CliFailure> {
-        match self.yaml || context.yaml {
-            true => yaml_text(value),
-            false => Ok(json(&output::json(value))),
+        if self.yaml || context.yaml {
+            yaml_text(value)
+        } else {
+            Ok(json(&output::json(value)))
         }
     }
 }

@@ -108,9 +108,10 @@ fn find_and_print(
     let playbooks = args.playbooks.iter().map(|path| context.path(path));
     let source = PlaySource::Playbooks(playbooks.collect());
     // Hosts matter only to names of files that are made of groups.
-    let inventory = match context.named_sources(&args.hosts).is_empty() {
-        true => Arc::default(),
-        false => context.whole_inventory(&args.hosts)?,
+    let inventory = if context.named_sources(&args.hosts).is_empty() {
+        Arc::default()
+    } else {
+        context.whole_inventory(&args.hosts)?
     };
     context.add_playbook_dirs(&args.playbooks);
     let mut request = PlaybookRequest::new(source, inventory);

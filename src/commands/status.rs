@@ -188,9 +188,10 @@ fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview) {
         through.map_or_else(String::new, |host| format!(" through {host}")),
         count_of(all, "node")
     );
-    let tone = match ready == all {
-        true => LineTone::Plain,
-        false => LineTone::Bad,
+    let tone = if ready == all {
+        LineTone::Plain
+    } else {
+        LineTone::Bad
     };
     report.field("Kubernetes", tone, &text);
 }
@@ -261,9 +262,10 @@ fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan 
         (Some(_), Some(taken)) => format!(", the last VERIFIED one {} ago", ago(taken, now)),
         _ => ", none VERIFIED; verify it: kopsrun backup drill".to_owned(),
     };
-    let tone = match backup.is_old(now) || backup.verified.is_none() {
-        true => LineTone::ATTENTION,
-        false => LineTone::Good,
+    let tone = if backup.is_old(now) || backup.verified.is_none() {
+        LineTone::ATTENTION
+    } else {
+        LineTone::Good
     };
     let (set, age) = (&backup.newest, ago(backup.taken, now));
     let depth = if backup.etcd_only { " (etcd only)" } else { "" };

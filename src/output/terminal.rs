@@ -41,9 +41,10 @@ fn write_line(
 ) -> io::Result<()> {
     let text = escape_control(text);
     let text = paint.text(tone, &text);
-    match text.ends_with('\n') {
-        true => write!(out, "{text}"),
-        false => writeln!(out, "{text}"),
+    if text.ends_with('\n') {
+        write!(out, "{text}")
+    } else {
+        writeln!(out, "{text}")
     }
 }
 

@@ -38,6 +38,10 @@ pub struct TextRenderer<W> {
     advice: FailureHints,
 }
 
+fn is_about_no_hosts(note: &str) -> bool {
+    note == NO_HOSTS || note == NO_MORE_HOSTS
+}
+
 impl<W: Write> TextRenderer<W> {
     /// Warnings, and failures where the settings of callbacks want it, go to `err`.
     pub fn new(out: W, err: Box<dyn Write + Send>, style: TextStyle) -> Self {
@@ -110,15 +114,16 @@ impl<W: Write> TextRenderer<W> {
             | RunEvent::MetaResult { .. }
             | RunEvent::Notified { .. }
             | RunEvent::Asked { .. }
-            | RunEvent::Stats { .. } => match self.ad_hoc {
-                true => self.callbacks.follow(&record.event),
-                false => self.callbacks.draw(record, &mut self.screen)?,
-            },
-            RunEvent::Note { text, .. } if text == NO_HOSTS || text == NO_MORE_HOSTS => {
-                match self.ad_hoc {
-                    true => {}
-                    false => self.callbacks.draw(record, &mut self.screen)?,
+            | RunEvent::Stats { .. } => {
+                if self.ad_hoc {
+                    self.callbacks.follow(&record.event);
+                } else {
+                    self.callbacks.draw(record, &mut self.screen)?;
                 }
+            }
+            RunEvent::Note { text, .. } if is_about_no_hosts(text) && self.ad_hoc => {}
+            RunEvent::Note { text, .. } if is_about_no_hosts(text) => {
+                self.callbacks.draw(record, &mut self.screen)?;
             }
             RunEvent::Note { level, text, host } => self.note(*level, text, host.as_deref())?,
             // Every other end shows in the recap.

@@ -55,9 +55,12 @@ fn fits(printed: &[String], output: &str) -> bool {
     printed.iter().filter(|line| *line != "…").all(|line| {
         let line = shape(line);
         let (begin, end) = line.split_once('…').unwrap_or((&line, ""));
-        rest.any(|found| match line.contains('…') {
-            true => found.starts_with(begin.trim_end()) && found.ends_with(end),
-            false => *found == line,
+        rest.any(|found| {
+            if line.contains('…') {
+                found.starts_with(begin.trim_end()) && found.ends_with(end)
+            } else {
+                *found == line
+            }
         })
     })
 }

@@ -81,9 +81,10 @@ pub fn identities(text: &str) -> Result<Vec<x25519::Identity>, String> {
             })
         })
         .collect::<Result<_, String>>()?;
-    match found.is_empty() {
-        true => Err("it contains no secret key".to_owned()),
-        false => Ok(found),
+    if found.is_empty() {
+        Err("it contains no secret key".to_owned())
+    } else {
+        Ok(found)
     }
 }
 
@@ -203,13 +204,16 @@ impl DecryptionKeys {
         if let Some(passphrase) = self.passphrase.as_ref().filter(|_| path.exists()) {
             return self.open_key_file(&path, passphrase);
         }
-        let own = self.own.as_ref().map(|own| match path.exists() {
-            // The set may have another passphrase, and the key inside may have been given.
-            true => Ok(own
-                .read_passphrase()?
-                .and_then(|known| self.open_key_file(&path, &known).ok())
-                .unwrap_or_default()),
-            false => own.read_identities(),
+        let own = self.own.as_ref().map(|own| {
+            if path.exists() {
+                // The set may have another passphrase, and the key inside may have been given.
+                Ok(own
+                    .read_passphrase()?
+                    .and_then(|known| self.open_key_file(&path, &known).ok())
+                    .unwrap_or_default())
+            } else {
+                own.read_identities()
+            }
         });
         let own = match own.transpose() {
             Err(error) if self.is_empty() => return Err(io::Error::other(error.to_string())),

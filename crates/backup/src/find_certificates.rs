@@ -244,9 +244,10 @@ fn of_file(
         |(_, bits): &(_, Vec<u8>)| compare_key(beside.bytes.expose(), bits, 0).0 == KeyState::Match;
     let owner = is_bundle.then(|| all.iter().position(fits)).flatten();
     for (index, (certificate, bits)) in all.into_iter().enumerate() {
-        let (key, mode) = match index == owner.unwrap_or(0) {
-            true => compare_key(beside.bytes.expose(), &bits, beside.mode),
-            false => (KeyState::None, None),
+        let (key, mode) = if index == owner.unwrap_or(0) {
+            compare_key(beside.bytes.expose(), &bits, beside.mode)
+        } else {
+            (KeyState::None, None)
         };
         found.push(FoundCertificate {
             place: path.to_owned(),

@@ -75,12 +75,13 @@ impl ClusterFingerprint {
         let named = self.kube_system_uid.is_some() && self.kube_system_uid == meant.kube_system_uid;
         let known = self.etcd_cluster_id == meant.etcd_cluster_id
             || earlier.contains(&self.etcd_cluster_id);
-        match named || known {
-            true => FingerprintMatch::Same,
-            false => FingerprintMatch::Other(format!(
+        if named || known {
+            FingerprintMatch::Same
+        } else {
+            FingerprintMatch::Other(format!(
                 "its etcd cluster id is {}, but this cluster has {}",
                 self.etcd_cluster_id, meant.etcd_cluster_id
-            )),
+            ))
         }
     }
 }

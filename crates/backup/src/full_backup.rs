@@ -72,9 +72,10 @@ pub async fn take(
         let extra = named
             .filter(|named| named.extra)
             .map(|named| named.file.to_string());
-        let usual = match (what.roles)(node).is_worker() {
-            true => what.worker_paths,
-            false => what.paths,
+        let usual = if (what.roles)(node).is_worker() {
+            what.worker_paths
+        } else {
+            what.paths
         };
         usual.iter().cloned().chain(extra).collect()
     };

@@ -52,9 +52,12 @@ impl RetentionDecision {
 pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionDecision> {
     let mut decisions: Vec<RetentionDecision> = sets
         .iter()
-        .map(|set| match set.ours {
-            true => RetentionDecision::Keep(Vec::new()),
-            false => RetentionDecision::Foreign,
+        .map(|set| {
+            if set.ours {
+                RetentionDecision::Keep(Vec::new())
+            } else {
+                RetentionDecision::Foreign
+            }
         })
         .collect();
     let mut newest: Vec<usize> = (0..sets.len()).filter(|&i| sets[i].ours).collect();

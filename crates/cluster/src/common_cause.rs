@@ -60,9 +60,10 @@ pub fn without_addresses(text: &str) -> String {
         let is_address = bare.rsplit_once(':').is_some_and(|(name, port)| {
             !name.is_empty() && !name.contains('/') && port.parse::<u16>().is_ok()
         });
-        match is_address {
-            true => word.replacen(bare, "the address", 1),
-            false => word.to_owned(),
+        if is_address {
+            word.replacen(bare, "the address", 1)
+        } else {
+            word.to_owned()
         }
     };
     let words: Vec<String> = text.split(' ').map(generalize).collect();

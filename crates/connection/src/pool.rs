@@ -68,12 +68,13 @@ impl ExecOutput {
     pub(crate) const MOST: usize = host::wire::MAX_FRAME;
 
     pub(crate) fn check_size(printed: usize) -> std::io::Result<()> {
-        match printed > Self::MOST {
-            true => Err(std::io::Error::other(format!(
+        if printed > Self::MOST {
+            Err(std::io::Error::other(format!(
                 "the output is larger than {} MiB",
                 Self::MOST >> 20
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 }
@@ -253,9 +254,10 @@ impl SharedPool {
             },
             _ => return first,
         };
-        match self.questions.ask(key).await {
-            true => self.try_hop(host, hop, via).await,
-            false => first,
+        if self.questions.ask(key).await {
+            self.try_hop(host, hop, via).await
+        } else {
+            first
         }
     }
 

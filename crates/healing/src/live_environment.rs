@@ -211,14 +211,15 @@ impl Environment for LiveEnvironment {
                 seen.looks.iter().flatten().any(|(look, _)| bad(look))
             });
         // Asked only when something is about to be done: it costs several requests.
-        let (held, others, gate, backup) = match troubled {
-            true => (
+        let (held, others, gate, backup) = if troubled {
+            (
                 self.holder(etcd.as_ref().map(|(etcd, _)| etcd)).await,
                 self.concurrent_maintenance().await,
                 self.gate().await,
                 self.backup(etcd.as_ref()).await,
-            ),
-            false => (Ok(None), None, Ok(()), Ok(())),
+            )
+        } else {
+            (Ok(None), None, Ok(()), Ok(()))
         };
         let mut watched_by_name: BTreeMap<String, WatchedNode> = watched
             .into_iter()

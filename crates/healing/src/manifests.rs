@@ -201,16 +201,17 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
     }
     let template = json!({ "metadata": { "labels": labels() }, "spec": pod });
     let selector = json!({ "matchLabels": labels() });
-    match wanted.agent {
-        true => json!({
+    if wanted.agent {
+        json!({
             "apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": meta,
             "spec": { "selector": selector, "template": template },
-        }),
-        false => json!({
+        })
+    } else {
+        json!({
             "apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta,
             // Two, of which one leads.
             "spec": { "replicas": 2, "selector": selector, "template": template },
-        }),
+        })
     }
 }
 

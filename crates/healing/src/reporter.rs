@@ -73,9 +73,10 @@ impl Reporter {
                 });
                 self.remember(observations);
                 // Several daemons would say the same, or what isn't true of the one that leads.
-                match *leads {
-                    true => self.report_evaluation(round, records, observations, nodes),
-                    false => self.notifier.stop_alerting(),
+                if *leads {
+                    self.report_evaluation(round, records, observations, nodes);
+                } else {
+                    self.notifier.stop_alerting();
                 }
             }
             HealingEvent::Begins { node, record, act } => {
@@ -298,9 +299,10 @@ impl Reporter {
         text: &str,
         warning: bool,
     ) {
-        match warning {
-            true => tracing::warn!(node, "{text}"),
-            false => tracing::info!(node, "{text}"),
+        if warning {
+            tracing::warn!(node, "{text}");
+        } else {
+            tracing::info!(node, "{text}");
         }
         let Some(object) = nodes(node) else { return };
         let (event_recorder, text) = (Arc::clone(&self.event_recorder), text.to_owned());

@@ -39,7 +39,7 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
     if settings.api_down != ApiDown::RestartServices || settings.mode != HealMode::Act {
         return;
     }
-    if groups::planes(site).is_empty() {
+    if groups::control_plane_hosts(site).is_empty() {
         tracing::warn!("`api_down` has no effect: the inventory has no control-plane node");
         return;
     }
@@ -69,7 +69,7 @@ async fn answers(site: &ClusterSite) -> bool {
 
 /// What was done, or why nothing is.
 async fn start_one(site: &ClusterSite) -> Result<String, String> {
-    let planes = groups::planes(site);
+    let planes = groups::control_plane_hosts(site);
     let hosts = join_all(planes.iter().map(|host| find_stopped_parts(site, host))).await;
     let hosts: Vec<PlaneServices> = hosts.into_iter().flatten().collect();
     if hosts.len() * 2 <= planes.len() {

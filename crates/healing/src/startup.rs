@@ -214,9 +214,10 @@ fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
         _ => {
             // Each node has an agent of its own, and a plan disturbs nobody.
             let of = parts.own.as_deref().unwrap_or(&parts.site.cluster);
-            let name = match parts.plan_only {
-                true => format!("heal-plan-{}", std::process::id()),
-                false => format!("heal-{of}"),
+            let name = if parts.plan_only {
+                format!("heal-plan-{}", std::process::id())
+            } else {
+                format!("heal-{of}")
             };
             Candidacy::local(parts.site.locks.clone(), name, parts.holder.clone())
         }

@@ -70,9 +70,10 @@ impl LyingAgent {
         let mut made = String::new();
         for (index, word) in words.iter().enumerate() {
             let end = word.trim_end_matches([' ', '\n', '=', '"', ':']).len();
-            match index == at {
-                true => made += &(self.word() + &word[end..]),
-                false => made += word,
+            if index == at {
+                made += &(self.word() + &word[end..]);
+            } else {
+                made += word;
             }
         }
         made

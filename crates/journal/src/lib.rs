@@ -50,9 +50,10 @@ pub fn scrub(arguments: &[String]) -> Vec<String> {
 /// `name=value` and `"name": "value"` inside one argument (`-e 'a=1 password=x'`).
 fn scrub_pairs(argument: &str) -> String {
     if argument.trim_start().starts_with('{') {
-        return match secret(argument) {
-            true => "{***}".to_owned(),
-            false => argument.to_owned(),
+        return if secret(argument) {
+            "{***}".to_owned()
+        } else {
+            argument.to_owned()
         };
     }
     argument

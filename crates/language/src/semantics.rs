@@ -43,9 +43,10 @@ impl AnsibleSemantics {
             let version = version.trim_end_matches(['.', '*', ' ']);
             Pep440Version::parse(version) >= Pep440Version::parse("2.19.dev0")
         };
-        match requirement.split(',').any(is_too_old) {
-            true => Self::Core219,
-            false => Self::Core218,
+        if requirement.split(',').any(is_too_old) {
+            Self::Core219
+        } else {
+            Self::Core218
         }
     }
 }

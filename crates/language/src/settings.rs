@@ -32,12 +32,13 @@ pub fn read<T: DeserializeOwned>(
         vec![Diagnostic::new(message).at(&place)]
     })?;
     let contradictions = contradictions(&settings);
-    match contradictions.is_empty() {
-        true => Ok(settings),
-        false => Err(contradictions
+    if contradictions.is_empty() {
+        Ok(settings)
+    } else {
+        Err(contradictions
             .into_iter()
             .map(|(at, what)| Diagnostic::new(what).at(&place(&root, &at, None)))
-            .collect()),
+            .collect())
     }
 }
 

@@ -194,9 +194,12 @@ impl PlayBatch {
         };
         // Few tags are templates.
         let templar = LazyCell::new(|| self.templar(&self.view(Some(task)), first));
-        let tags = super::tags::collect_tags(&task.frame, |var| match is_plain(&var.value) {
-            true => Ok(var.value.clone()),
-            false => render(&templar, var),
+        let tags = super::tags::collect_tags(&task.frame, |var| {
+            if is_plain(&var.value) {
+                Ok(var.value.clone())
+            } else {
+                render(&templar, var)
+            }
         });
         let tags = tags.map_err(StopReason::Fault)?;
         let chosen = self.run.tags.choose(&tags);

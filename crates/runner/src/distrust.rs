@@ -11,9 +11,10 @@ use std::path::Path;
 impl ModuleCall<'_> {
     /// Names that came from a host can't be those of settings: `add_host` and `set_fact` would make them some.
     pub(super) fn refuse_setting(&self, name: &str) -> Result<(), Diagnostic> {
-        match is_plain_name(name) {
-            true => Ok(()),
-            false => Err(refused_name(name).at(&self.attempt.task.place)),
+        if is_plain_name(name) {
+            Ok(())
+        } else {
+            Err(refused_name(name).at(&self.attempt.task.place))
         }
     }
 

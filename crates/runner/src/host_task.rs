@@ -389,13 +389,12 @@ impl HostTask {
                 None => self.name.to_string(),
             },
             left,
-            result: match no_log {
-                true => Json::Null,
-                false => {
-                    let mut result = done.result.clone();
-                    result.insert("retries".to_owned(), retries.into());
-                    Json::Object(result)
-                }
+            result: if no_log {
+                Json::Null
+            } else {
+                let mut result = done.result.clone();
+                result.insert("retries".to_owned(), retries.into());
+                Json::Object(result)
             },
             detail: if no_log {
                 ResultDetail::Normal

@@ -329,9 +329,10 @@ fn included_event(include: &DynamicInclude, hosts: &[HostName]) -> RunEvent {
         },
         hosts: hosts.iter().map(ToString::to_string).collect(),
         // As Ansible, which doesn't show what Python takes for nothing.
-        item: match include.hidden {
-            true => Some("(censored due to no_log)".to_owned()),
-            false => include.label.clone(),
+        item: if include.hidden {
+            Some("(censored due to no_log)".to_owned())
+        } else {
+            include.label.clone()
         }
         .filter(|label| !matches!(label.as_str(), "" | "0" | "False" | "None" | "[]" | "{}")),
     }

@@ -121,9 +121,10 @@ pub(super) fn condition(templar: &Templar, var: &InventoryVar) -> Result<bool, D
         let written = as_text(&var.value);
         let undefined = error.is_undefined();
         let mut fault = fault(error).at(&var.place);
-        let why = match undefined {
-            true => format!("error while evaluating conditional ({written}): "),
-            false => String::new(),
+        let why = if undefined {
+            format!("error while evaluating conditional ({written}): ")
+        } else {
+            String::new()
         };
         fault.message = format!(
             "The conditional check '{written}' failed. The error was: {why}{}",

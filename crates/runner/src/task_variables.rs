@@ -506,9 +506,10 @@ impl HostVars {
             settings: Arc::clone(&self.settings),
         };
         let templar = Templar::new(Arc::new(scope.clone()), Arc::clone(&self.settings));
-        let templar = match self.for_settings {
-            true => templar.for_settings(),
-            false => templar,
+        let templar = if self.for_settings {
+            templar.for_settings()
+        } else {
+            templar
         };
         let view = Arc::new(HostView { scope, templar });
         lock(&self.templars).insert(host, Arc::clone(&view));

@@ -97,12 +97,11 @@ impl EventStreamReader {
                 continue;
             };
             if self.seen.is_none_or(|seen| number > seen) {
-                let text = match self.results {
-                    true => text.into_owned(),
+                let text = if self.results {
+                    text.into_owned()
+                } else {
                     // Pages refresh on every event, so a hidden one still has its number.
-                    false => {
-                        viewer::event_line(&text).unwrap_or_else(|| format!("{{\"seq\":{number}}}"))
-                    }
+                    viewer::event_line(&text).unwrap_or_else(|| format!("{{\"seq\":{number}}}"))
                 };
                 let event = Event::default().id(number.to_string()).data(text);
                 self.ready.push_back(event);

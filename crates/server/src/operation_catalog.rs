@@ -304,9 +304,10 @@ impl OperationForm {
         for field in &self.fields {
             let value = values.get(field.name).map_or("", |value| value.trim());
             if value.is_empty() {
-                match field.required {
-                    true => return Err(format!("{} is required", field.name)),
-                    false => continue,
+                if field.required {
+                    return Err(format!("{} is required", field.name));
+                } else {
+                    continue;
                 }
             }
             let name = field.name;

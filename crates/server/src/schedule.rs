@@ -275,12 +275,13 @@ impl JobSchedule {
                 return Ok(NextRun::Ours);
             }
             // Who began it leads no more, or didn't for a while, and its process has ended with that: it is done again.
-            return Ok(match turn.tries < TRIES {
-                true => begin(turn.moment, turn.tries + 1, &turn.asked),
-                false => NextRun::LetGo(
+            return Ok(if turn.tries < TRIES {
+                begin(turn.moment, turn.tries + 1, &turn.asked)
+            } else {
+                NextRun::LetGo(
                     turn.moment,
                     format!("gave up after {TRIES} attempts: the daemon lost leadership each time"),
-                ),
+                )
             });
         }
         if memory.asked.is_some() {

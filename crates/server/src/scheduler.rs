@@ -108,10 +108,11 @@ impl<H: JobRunner> JobScheduler<H> {
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
         let mut working = JoinSet::new();
         while !cancel.is_cancelled() {
-            let pause = match self.job_runner.is_leader() {
-                true => self.run_due_jobs(&mut working, &cancel).await,
+            let pause = if self.job_runner.is_leader() {
+                self.run_due_jobs(&mut working, &cancel).await
+            } else {
                 // Whoever leads next begins soon.
-                false => LOOK / 10,
+                LOOK / 10
             };
             tokio::select! {
                 () = cancel.cancelled() => {}
@@ -263,13 +264,14 @@ impl<H: JobRunner> JobScheduler<H> {
             by: self.who.clone(),
             said: outcome.said,
         };
-        match done.has_succeeded() {
-            true => tracing::info!("schedule {} succeeded", schedule.name),
-            false => tracing::error!(
+        if done.has_succeeded() {
+            tracing::info!("schedule {} succeeded", schedule.name);
+        } else {
+            tracing::error!(
                 "schedule {} failed: {}",
                 schedule.name,
                 done.said.trim_end()
-            ),
+            );
         }
         // A store that can't be written for ever doesn't hold up the end of the daemon.
         let too_late = async {
@@ -296,10 +298,11 @@ impl<H: JobRunner> JobScheduler<H> {
         };
         loop {
             let written = async {
-                match store::update_value(self.store.as_ref(), &key, settle).await? {
-                    true => self.note(&schedule.name, done.clone()).await,
+                if store::update_value(self.store.as_ref(), &key, settle).await? {
+                    self.note(&schedule.name, done.clone()).await
+                } else {
                     // Another daemon does it again.
-                    false => Ok(()),
+                    Ok(())
                 }
             };
             match written.await {

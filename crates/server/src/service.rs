@@ -148,9 +148,10 @@ impl ClusterService {
     ) -> Result<Vec<RunRow>, ApiError> {
         let latest = move |root: &std::path::Path| {
             let recent = kopsrun_journal::list_since(root, Timestamp::now() - RECENT)?;
-            match recent.len() < most {
-                true => kopsrun_journal::list(root),
-                false => Ok(recent),
+            if recent.len() < most {
+                kopsrun_journal::list(root)
+            } else {
+                Ok(recent)
             }
         };
         let here = self.records(latest).await?;

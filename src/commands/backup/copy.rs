@@ -49,9 +49,10 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
             failed |= !well;
             lines.push(format!("{name}: {line}"));
         }
-        let (end, exit_code) = match failed {
-            false => (RunEnd::Done, 0),
-            true => (RunEnd::Failed, ExitKind::Failed.code()),
+        let (end, exit_code) = if !failed {
+            (RunEnd::Done, 0)
+        } else {
+            (RunEnd::Failed, ExitKind::Failed.code())
         };
         let finished = RunEvent::RunFinished {
             end,

@@ -148,14 +148,13 @@ fn document(entry: &LatestEntry) -> Json {
     });
     if let Some(object) = kube_object::object(&entry.value) {
         document["object"] = json!(object);
-        match object.data.is_empty() {
-            true => document["raw"] = json!(STANDARD.encode(&entry.value)),
-            false => {
-                let data = object.data.iter();
-                document["data"] = data
-                    .map(|(name, value)| (name.clone(), text(value)))
-                    .collect();
-            }
+        if object.data.is_empty() {
+            document["raw"] = json!(STANDARD.encode(&entry.value));
+        } else {
+            let data = object.data.iter();
+            document["data"] = data
+                .map(|(name, value)| (name.clone(), text(value)))
+                .collect();
         }
         return document;
     }

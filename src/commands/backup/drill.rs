@@ -92,9 +92,10 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
     let record = begin("backup drill", &args.operation, context)?;
     block_on(context, async {
         let name = &set.manifest.set;
-        let depth = match args.etcd_only {
-            true => DrillDepth::EtcdData,
-            false => DrillDepth::ApiServer(&context.cancel),
+        let depth = if args.etcd_only {
+            DrillDepth::EtcdData
+        } else {
+            DrillDepth::ApiServer(&context.cancel)
         };
         let proven = drill::verify_set(&site, &set, (&wanted, depth), &record).await;
         let proven = match (proven, &full) {
@@ -142,9 +143,10 @@ async fn measure_recovery(
 }
 
 fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
-    let hash = match mark.hash_compared {
-        true => "hash matches",
-        false => "no hash recorded",
+    let hash = if mark.hash_compared {
+        "hash matches"
+    } else {
+        "no hash recorded"
     };
     format!(
         "VERIFIED {}: etcd {} served {} at revision {}, {hash}, ready after {:.1} s{}",

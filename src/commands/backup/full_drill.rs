@@ -70,7 +70,11 @@ impl<'a> FullDrill<'a> {
         })?;
         let in_set = |host: &str| set.manifest.node(host).is_some();
         Ok(Self {
-            hosts: choose_hosts(&groups::planes(site), &groups::workers(site), in_set),
+            hosts: choose_hosts(
+                &groups::control_plane_hosts(site),
+                &groups::workers(site),
+                in_set,
+            ),
             script: lab::unpack_script(context)?,
             set,
             operation,
@@ -142,15 +146,16 @@ impl<'a> FullDrill<'a> {
             relay_lines(rebuild.stdout.take(), sink),
             relay_lines(rebuild.stderr.take(), sink)
         );
-        match rebuild.wait().await.map_err(lab_failure)?.success() {
-            true => Ok(RecoveryTime {
+        if rebuild.wait().await.map_err(lab_failure)?.success() {
+            Ok(RecoveryTime {
                 at: Timestamp::now(),
                 seconds: begin.elapsed().as_secs_f64(),
                 nodes: self.hosts.len(),
-            }),
-            false => Err(StepFailure::new("the rebuild in the lab failed")
-                .hint("its messages are above; the machines and the run that they name are removed")
-                .hint("the bundle must be for the set's version and the controller's Debian release, and have the network add-on's images")),
+            })
+        } else {
+            Err(StepFailure::new("the rebuild in the lab failed")
+        .hint("its messages are above; the machines and the run that they name are removed")
+        .hint("the bundle must be for the set's version and the controller's Debian release, and have the network add-on's images"))
         }
     }
 
@@ -201,7 +206,7 @@ impl<'a> FullDrill<'a> {
 }
 
 fn declared_bundle(site: &ClusterSite) -> Option<PathBuf> {
-    let host = groups::planes(site).into_iter().next()?;
+    let host = groups::control_plane_hosts(site).into_iter().next()?;
     let named = (site.variable)(&host, "kube_bundle").filter(|path| !path.is_empty())?;
     Some(Path::new(&(site.variable)(&host, "inventory_dir")?).join(named))
 }

@@ -199,9 +199,10 @@ async fn finish(
             if set.manifest.lacks_keys() {
                 next.push("include the control-plane nodes, or name their encryption configuration: kopsrun backup create --path FILE".to_owned());
             }
-            match missing.is_empty() && everywhere && !set.manifest.lacks_keys() {
-                true => (RunEnd::Done, 0, message),
-                false => (RunEnd::Failed, ExitKind::Failed.code(), message),
+            if missing.is_empty() && everywhere && !set.manifest.lacks_keys() {
+                (RunEnd::Done, 0, message)
+            } else {
+                (RunEnd::Failed, ExitKind::Failed.code(), message)
             }
         }
         Err(error) => {

@@ -81,9 +81,10 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
         let (end, exit_code, message) = match &removed {
             Ok(places) => {
                 let (well, lines) = describe_removed(places);
-                match well {
-                    true => (RunEnd::Done, 0, lines),
-                    false => (RunEnd::Failed, ExitKind::Failed.code(), lines),
+                if well {
+                    (RunEnd::Done, 0, lines)
+                } else {
+                    (RunEnd::Failed, ExitKind::Failed.code(), lines)
                 }
             }
             Err(why) => (RunEnd::Failed, ExitKind::Failed.code(), why.message.clone()),

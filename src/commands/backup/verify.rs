@@ -112,9 +112,10 @@ fn show(lines: &[VerifiedSet], context: &CommandContext) -> Result<(), CliFailur
         context.print(&match verdict.wrong.as_slice() {
             [] => format!("{name}: intact\n"),
             wrong => {
-                let what = match verdict.locked {
-                    true => "NOT READ",
-                    false => "DAMAGED",
+                let what = if verdict.locked {
+                    "NOT READ"
+                } else {
+                    "DAMAGED"
                 };
                 format!("{name}: {what}\n  {}\n", wrong.join("\n  "))
             }

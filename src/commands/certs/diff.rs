@@ -37,9 +37,10 @@ pub(super) fn run(args: &DiffCertsArgs, context: &CommandContext) -> Result<u8, 
     let hosts: Vec<String> = chosen.hosts.iter().map(ToString::to_string).collect();
     block_on(context, async {
         let compared = check_certs::diff(&site, &hosts, args.set.as_deref()).await?;
-        let code = match compared.differences.is_empty() && compared.unread.is_empty() {
-            true => 0,
-            false => ExitKind::Failed.code(),
+        let code = if compared.differences.is_empty() && compared.unread.is_empty() {
+            0
+        } else {
+            ExitKind::Failed.code()
         };
         match context.format {
             OutputFormat::Json => {

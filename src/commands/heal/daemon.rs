@@ -264,7 +264,7 @@ async fn start_healer(
 
 /// Through the control plane's hosts, with a kubeconfig, or as a pod of the cluster.
 pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
-    if site.kubeconfig.is_some() || !groups::planes(site).is_empty() {
+    if site.kubeconfig.is_some() || !groups::control_plane_hosts(site).is_empty() {
         return Ok(node::open(site).await?);
     }
     KubeClient::in_cluster().await.map_err(|error| {
@@ -396,11 +396,10 @@ fn table(settings: &HealSettings, round: &Evaluation) -> String {
             blocked.map_or_else(String::new, |b| format!("{}: {}", b.guard, b.why)),
         ]);
     }
-    let storm = match round.storm {
-        true => {
-            "\nToo many nodes are unhealthy: no remediation starts until enough have recovered.\n"
-        }
-        false => "",
+    let storm = if round.storm {
+        "\nToo many nodes are unhealthy: no remediation starts until enough have recovered.\n"
+    } else {
+        ""
     };
     format!("{}{storm}", table.text())
 }

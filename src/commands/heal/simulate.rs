@@ -49,9 +49,10 @@ pub(super) fn run(args: &SimulateArgs, context: &CommandContext) -> Result<u8, C
             simulated_action.what.clone(),
         ]);
     }
-    context.print(&match simulated_actions.is_empty() {
-        true => "Nothing would have been done.\n".to_owned(),
-        false => table.text(),
+    context.print(&if simulated_actions.is_empty() {
+        "Nothing would have been done.\n".to_owned()
+    } else {
+        table.text()
     })?;
     Ok(0)
 }

@@ -168,9 +168,10 @@ pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Resu
     })?;
     let (was_paused, left) = pauses.into_inner().unwrap_or_else(PoisonError::into_inner);
     let what = scope.unwrap_or(PauseScope::Fleet);
-    context.print(&match was_paused {
-        true => format!("healing resumed for {what}\n"),
-        false => format!("nothing changed: there is no pause for {what}\n"),
+    context.print(&if was_paused {
+        format!("healing resumed for {what}\n")
+    } else {
+        format!("nothing changed: there is no pause for {what}\n")
     })?;
     // One of them may still cover the node.
     for pause in left {

@@ -90,9 +90,10 @@ fn refusal(message: String, config: &Kubeconfig) -> CliFailure {
 fn prompt_for_context(config: &Kubeconfig) -> Result<Option<&NamedContext>, CliFailure> {
     let mut table = TextTable::new(["", "CONTEXT", "SERVER"]);
     for (index, entry) in config.contexts.iter().enumerate() {
-        let name = match config.current_context.as_ref() == Some(&entry.name) {
-            true => format!("{} (current)", entry.name),
-            false => entry.name.clone(),
+        let name = if config.current_context.as_ref() == Some(&entry.name) {
+            format!("{} (current)", entry.name)
+        } else {
+            entry.name.clone()
         };
         table.row([
             (index + 1).to_string(),

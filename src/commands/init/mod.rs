@@ -66,9 +66,10 @@ pub(crate) struct InitArgs {
 
 pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let to = context.path(&args.to);
-    let must_be_free = || match to.exists() {
-        false => Ok(()),
-        true => {
+    let must_be_free = || {
+        if !to.exists() {
+            Ok(())
+        } else {
             let what = format!("{} already exists and was not changed", to.display());
             Err(CliFailure::new(ExitKind::Refused, what).hint("choose another file: --to FILE"))
         }
@@ -130,9 +131,10 @@ fn read_cluster(
         let draft = live_cluster::read_through_host(args, host, context)?;
         return Ok((draft, format!("the cluster of {host}")));
     }
-    let chosen = match is_wanted || context.interactive {
-        true => kubeconfig::choose_context(args, is_wanted, context)?,
-        false => None,
+    let chosen = if is_wanted || context.interactive {
+        kubeconfig::choose_context(args, is_wanted, context)?
+    } else {
+        None
     };
     match chosen {
         Some(chosen) => {

@@ -22,7 +22,10 @@ pub(super) fn text(
         .inventory
         .group_hosts(groups::GROUP)
         .unwrap_or_default();
-    line("control plane", &list_names(&groups::planes(site)));
+    line(
+        "control plane",
+        &list_names(&groups::control_plane_hosts(site)),
+    );
     line("etcd", &list_names(&members));
     line("workers", &list_names(&groups::workers(site)));
     let provisioner = hosts

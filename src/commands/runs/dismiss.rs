@@ -48,9 +48,10 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         }
     }
     // `Refused` promises that nothing was changed.
-    let (end, exit) = match has_plan && !has_steps {
-        true => (RunEnd::Refused, ExitKind::Refused),
-        false => (RunEnd::Failed, ExitKind::Failed),
+    let (end, exit) = if has_plan && !has_steps {
+        (RunEnd::Refused, ExitKind::Refused)
+    } else {
+        (RunEnd::Failed, ExitKind::Failed)
     };
     let user = run_record::user(context);
     let (run, _) = RecordedRun::reopen(&root, id, &user, None)?;

@@ -105,9 +105,10 @@ fn list(records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure
         table.remove_column("BY");
     }
     let mut report = ReportText::default();
-    match runs.is_empty() {
-        true => report.line(LineTone::Plain, "no runs yet"),
-        false => report.table(&table),
+    if runs.is_empty() {
+        report.line(LineTone::Plain, "no runs yet");
+    } else {
+        report.table(&table);
     }
     context.print_report(&report)?;
     Ok(0)

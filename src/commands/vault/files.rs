@@ -74,9 +74,10 @@ pub(crate) fn write_output(
 
 /// A new file is for its owner only; an old one keeps its mode.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    match path.exists() {
-        true => host::files::write(path, bytes, FileAttributes::default()),
-        false => host::files::put(path, bytes, 0o600),
+    if path.exists() {
+        host::files::write(path, bytes, FileAttributes::default())
+    } else {
+        host::files::put(path, bytes, 0o600)
     }
 }
 

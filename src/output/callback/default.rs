@@ -310,9 +310,10 @@ impl DefaultCallback {
                 self.line(whole(result.clone()), task, settings, screen)?;
             }
             TaskStatus::Ok | TaskStatus::Changed => {
-                return match task.is_include() {
-                    true => self.banner(task, settings, screen),
-                    false => Ok(()),
+                return if task.is_include() {
+                    self.banner(task, settings, screen)
+                } else {
+                    Ok(())
                 };
             }
             // A debug task shows its message alone, and so not that there were items.

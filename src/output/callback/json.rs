@@ -50,9 +50,10 @@ impl JsonDocument {
                         (host.clone(), figures)
                     })
                     .collect();
-                let mut custom = match settings.show_custom_stats {
-                    true => custom.clone(),
-                    false => indexmap::IndexMap::new(),
+                let mut custom = if settings.show_custom_stats {
+                    custom.clone()
+                } else {
+                    indexmap::IndexMap::new()
                 };
                 let run = custom.shift_remove("_run").unwrap_or_else(|| json!({}));
                 let document = json!({

@@ -29,9 +29,10 @@ pub(super) fn draw<W: Write>(
         }
     }
     let result =
-        match task.is_module("debug") && matches!(status, TaskStatus::Ok | TaskStatus::Changed) {
-            true => results::of_debug(result),
-            false => result.clone(),
+        if task.is_module("debug") && matches!(status, TaskStatus::Ok | TaskStatus::Changed) {
+            results::of_debug(result)
+        } else {
+            result.clone()
         };
     let (word, tone) = match status {
         TaskStatus::Ok => ("SUCCESS", LineTone::Good),

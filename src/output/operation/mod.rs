@@ -337,9 +337,10 @@ impl<W: Write> OperationRenderer<W> {
         let mut detail = message.map(|text| format!(": {text}")).unwrap_or_default();
         if let Some(size) = self.style.terminal.filter(|_| self.style.verbosity == 0) {
             let room = (size.columns).saturating_sub(width(&head) + gap.len() + result.len());
-            detail = match width(&detail) <= room || room >= USEFUL_COLUMNS {
-                true => truncate_line(&detail, room),
-                false => String::new(),
+            detail = if width(&detail) <= room || room >= USEFUL_COLUMNS {
+                truncate_line(&detail, room)
+            } else {
+                String::new()
             };
         }
         let rest = format!(
@@ -347,9 +348,10 @@ impl<W: Write> OperationRenderer<W> {
             self.paint(tone, result),
             escape_control(&detail)
         );
-        match self.screen.is_line_open() {
-            true => self.screen.finish_line(&rest),
-            false => (self.screen).print(&format!("{}{rest}\n", escape_control(&head))),
+        if self.screen.is_line_open() {
+            self.screen.finish_line(&rest);
+        } else {
+            (self.screen).print(&format!("{}{rest}\n", escape_control(&head)));
         }
     }
 

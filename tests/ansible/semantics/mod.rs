@@ -106,9 +106,12 @@ fn templates_and_conditions_mean_what_they_do_in_2_19() {
     let wrong: Vec<String> = probes
         .iter()
         .zip(ours)
-        .filter(|(probe, ours)| match probe.differs {
-            true => (probe.outcome == "FAILS") == (*ours == "FAILS"),
-            false => probe.outcome != *ours,
+        .filter(|(probe, ours)| {
+            if probe.differs {
+                (probe.outcome == "FAILS") == (*ours == "FAILS")
+            } else {
+                probe.outcome != *ours
+            }
         })
         .map(|(probe, ours)| format!("{}: {ours}, in 2.19 {}", probe.task, probe.outcome))
         .collect();

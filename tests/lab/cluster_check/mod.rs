@@ -74,15 +74,16 @@ impl<'a> ClusterCheck<'a> {
 
     /// Of the first part that has some: without what they need, the later ones fail anyway.
     fn findings(&self) -> Vec<String> {
-        let parts: &[fn(&Self) -> Vec<String>] = match self.nodes.is_empty() {
-            true => &[Self::etcd],
-            false => &[
+        let parts: &[fn(&Self) -> Vec<String>] = if self.nodes.is_empty() {
+            &[Self::etcd]
+        } else {
+            &[
                 Self::hosts,
                 Self::objects,
                 Self::etcd,
                 Self::pods,
                 Self::doctor,
-            ],
+            ]
         };
         let mut findings = parts.iter().map(|part| {
             let mut found = part(self);

@@ -343,9 +343,10 @@ pub type KillMoment<'a> = (&'a str, &'a str, u64);
 /// These moments, all of them where `KOPSRUN_EVERY_STEP` is in the environment (`make test-long`); else `few`, each from the middle of its
 /// part of the operation.
 pub fn some_of<'a>(moments: &[KillMoment<'a>], few: usize) -> Vec<KillMoment<'a>> {
-    let step = match every_step() {
-        true => 1,
-        false => moments.len().div_ceil(few),
+    let step = if every_step() {
+        1
+    } else {
+        moments.len().div_ceil(few)
     };
     let moments = moments.iter().copied();
     moments.skip((step - 1) / 2).step_by(step).collect()

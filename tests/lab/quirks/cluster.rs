@@ -63,9 +63,10 @@ impl<'a> QuirkyCluster<'a> {
 
     /// What the inventory calls a host.
     pub fn inventory_name(&self, host: &str) -> String {
-        match self.row.has("capitals") {
-            true => format!("N{}.Corp.example.test", &host[1..]),
-            false => host.to_owned(),
+        if self.row.has("capitals") {
+            format!("N{}.Corp.example.test", &host[1..])
+        } else {
+            host.to_owned()
         }
     }
 

@@ -41,9 +41,10 @@ fn run_row(name: &str, row: &QuirkRow) {
     for (index, &operation) in operations.iter().enumerate() {
         let mut cluster = kept.take().unwrap_or_else(|| {
             // Debian has these two, so nothing is built.
-            let version = match operations[index..].contains(&Operation::Upgrade) {
-                true => "34",
-                false => "35",
+            let version = if operations[index..].contains(&Operation::Upgrade) {
+                "34"
+            } else {
+                "35"
             };
             QuirkyCluster::start(name, row, version)
         });

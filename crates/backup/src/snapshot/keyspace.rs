@@ -143,9 +143,10 @@ impl KeyspaceReader {
         };
         let (key, deleted) = (&found.key, found.deleted);
         let hash = self.hashing.hash_one(key);
-        let changed = match deleted {
-            true => self.alive.remove(&hash),
-            false => self.alive.insert(hash),
+        let changed = if deleted {
+            self.alive.remove(&hash)
+        } else {
+            self.alive.insert(hash)
         };
         if changed {
             let count = self.resources.entry(resource(key)).or_default();

@@ -89,9 +89,10 @@ impl BoltVisitor for ObjectFinder<'_> {
         let text = String::from_utf8_lossy(&change.key);
         let part = self.wanted.first().map(|w| String::from_utf8_lossy(w));
         if part.is_some_and(|part| text.contains(part.trim_matches('/'))) {
-            match change.deleted {
-                true => drop(self.near.remove(text.as_ref())),
-                false => drop(self.near.insert(text.into_owned(), ())),
+            if change.deleted {
+                self.near.remove(text.as_ref());
+            } else {
+                self.near.insert(text.into_owned(), ());
             }
         }
         Ok(())

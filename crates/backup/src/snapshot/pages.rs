@@ -154,12 +154,13 @@ impl<'a> BoltPage<'a> {
     }
 
     fn expect(&self, flags: u16, what: &str) -> Result<(), BoltError> {
-        match self.flags == flags {
-            true => Ok(()),
-            false => Err(BoltError::new(format!(
+        if self.flags == flags {
+            Ok(())
+        } else {
+            Err(BoltError::new(format!(
                 "page {} should be {what}, but has the flags {:#x}",
                 self.id, self.flags
-            ))),
+            )))
         }
     }
 

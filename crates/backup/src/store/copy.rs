@@ -160,9 +160,10 @@ pub(super) async fn put(
     store
         .write(set, file, &mut from, text.len() as u64, &|_| Ok(()))
         .await?;
-    match read_small_file(store, set, file).await? == text {
-        true => Ok(()),
-        false => Err(read_back_error(file)),
+    if read_small_file(store, set, file).await? == text {
+        Ok(())
+    } else {
+        Err(read_back_error(file))
     }
 }
 
@@ -193,9 +194,10 @@ async fn copy_file(
         return Err(BackupError::Damaged { path, reason: why });
     }
     let back = store.read(name, &file.name).await.map_err(&failed)?;
-    match drain(back, Some(watch)).await.map_err(&failed)? == sent {
-        true => Ok(()),
-        false => Err(failed(read_back_error(&file.name))),
+    if drain(back, Some(watch)).await.map_err(&failed)? == sent {
+        Ok(())
+    } else {
+        Err(failed(read_back_error(&file.name)))
     }
 }
 

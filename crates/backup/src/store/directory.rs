@@ -55,9 +55,10 @@ fn open_in(folder: &fs::File, file: &str, flags: OFlags) -> io::Result<fs::File>
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let opened: fs::File =
         rustix::fs::openat(folder, relative_path(file), flags, Mode::RUSR | Mode::WUSR)?.into();
-    match opened.metadata()?.is_file() {
-        true => Ok(opened),
-        false => Err(io::Error::other(format!("{file} is not a regular file"))),
+    if opened.metadata()?.is_file() {
+        Ok(opened)
+    } else {
+        Err(io::Error::other(format!("{file} is not a regular file")))
     }
 }
 

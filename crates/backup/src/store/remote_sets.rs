@@ -107,11 +107,12 @@ pub async fn list_sets(
 /// The name is invalid, or the store can't deliver the manifest.
 pub async fn manifest(store: &dyn BackupStore, set: &str) -> Result<Vec<u8>, BackupError> {
     let failed = BackupError::store(store);
-    match is_plain(set) {
-        true => read_small_file(store, set, MANIFEST).await.map_err(failed),
-        false => Err(failed(io::Error::other(format!(
+    if is_plain(set) {
+        read_small_file(store, set, MANIFEST).await.map_err(failed)
+    } else {
+        Err(failed(io::Error::other(format!(
             "'{set}' is not a valid backup set name"
-        )))),
+        ))))
     }
 }
 

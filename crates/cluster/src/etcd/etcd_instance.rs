@@ -158,9 +158,10 @@ impl EtcdInstance {
     }
 
     pub fn cluster_kind(&self) -> EtcdClusterKind {
-        match self.state.supervisor.file_name().contains("events") {
-            true => EtcdClusterKind::Events,
-            false => EtcdClusterKind::Main,
+        if self.state.supervisor.file_name().contains("events") {
+            EtcdClusterKind::Events
+        } else {
+            EtcdClusterKind::Main
         }
     }
 

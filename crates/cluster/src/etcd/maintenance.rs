@@ -178,8 +178,9 @@ impl EtcdCluster {
 }
 
 fn alarm_type(corrupt: bool) -> AlarmType {
-    match corrupt {
-        true => AlarmType::Corrupt,
-        false => AlarmType::Nospace,
+    if corrupt {
+        AlarmType::Corrupt
+    } else {
+        AlarmType::Nospace
     }
 }

@@ -227,9 +227,10 @@ impl KubeClient {
             if error.is_final() {
                 return Err(error);
             }
-            match error.asked_a_learner() && begin.elapsed() < CALL {
-                true => tokio::time::sleep(PAUSE).await,
-                false => tries -= 1,
+            if error.asked_a_learner() && begin.elapsed() < CALL {
+                tokio::time::sleep(PAUSE).await;
+            } else {
+                tries -= 1;
             }
             last = Some(error);
             if let Some(dialer) = &self.dialer {

@@ -67,9 +67,10 @@ impl ComponentConfig {
             let lookup = |name: &str| Some(variables.iter().rfind(|(known, _)| *known == name)?.1);
             let word = expand(word, ("$(", ')'), lookup);
             // `sh -c 'exec kube-apiserver --flag'`
-            match !word.starts_with('-') && word.contains(" --") {
-                true => words.extend(split_words(&word)),
-                false => words.push(word),
+            if !word.starts_with('-') && word.contains(" --") {
+                words.extend(split_words(&word));
+            } else {
+                words.push(word);
             }
         }
         let mounts = items(container, "volumeMounts").iter().filter_map(|mount| {

@@ -129,8 +129,9 @@ fn edit(file: &Path, change: impl FnOnce(&str) -> Option<String>) -> io::Result<
     let Some(new) = change(&old).filter(|new| *new != old) else {
         return Ok(());
     };
-    match is_new {
-        true => host::files::put(&file, new.as_bytes(), 0o600),
-        false => host::files::write(&file, new.as_bytes(), FileAttributes::default()),
+    if is_new {
+        host::files::put(&file, new.as_bytes(), 0o600)
+    } else {
+        host::files::write(&file, new.as_bytes(), FileAttributes::default())
     }
 }

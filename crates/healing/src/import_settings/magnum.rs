@@ -160,9 +160,12 @@ fn check(check: &YamlNode, whose: &str, notes: &mut Vec<String>) -> Vec<Value> {
         "NodeCondition" => {
             let (bad, good) = (list("error-values", &[]), list("ok-values", &["True"]));
             let types = list("types", &["Ready"]).into_iter();
-            let checks = types.map(|kind| match bad.is_empty() {
-                true => json!({ "kind": "condition", "type": kind, "not": good, "for": lasting }),
-                false => json!({ "kind": "condition", "type": kind, "is": bad, "for": lasting }),
+            let checks = types.map(|kind| {
+                if bad.is_empty() {
+                    json!({ "kind": "condition", "type": kind, "not": good, "for": lasting })
+                } else {
+                    json!({ "kind": "condition", "type": kind, "is": bad, "for": lasting })
+                }
             });
             checks.collect()
         }

@@ -82,9 +82,10 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
         .iter()
         .filter_map(|(key, value)| Some(format!("{}={}", key.as_str()?, super::scalar(value)?)));
     let selector: Vec<String> = selector.collect();
-    let selector = match selector.is_empty() {
-        true => "kubernetes.io/os=linux".to_owned(),
-        false => selector.join(","),
+    let selector = if selector.is_empty() {
+        "kubernetes.io/os=linux".to_owned()
+    } else {
+        selector.join(",")
     };
     let rule = json!({
         "name": "service",

@@ -102,9 +102,10 @@ impl LeaseCandidate {
         {
             LeaseDecision::Wait(left) => {
                 let holder = record.map(|record| record.holder);
-                match self.lease_state.other_lives() {
-                    true => self.status_sender.follow(holder),
-                    false => self.status_sender.mark_uncertain(holder),
+                if self.lease_state.other_lives() {
+                    self.status_sender.follow(holder);
+                } else {
+                    self.status_sender.mark_uncertain(holder);
                 }
                 return Ok(left.min(self.timing.retry));
             }

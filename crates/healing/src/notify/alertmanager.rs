@@ -139,9 +139,10 @@ impl AlertmanagerClient {
         let mut pause = PAUSE;
         loop {
             let sent = self.lock_alerts().clone();
-            let refusal = match sent.is_empty() {
-                true => None,
-                false => self.0.post.send(&alerts_to_post(&sent)).await.err(),
+            let refusal = if sent.is_empty() {
+                None
+            } else {
+                self.0.post.send(&alerts_to_post(&sent)).await.err()
             };
             self.set_last_error(refusal.as_ref().map(|refusal| refusal.why.clone()));
             match refusal {

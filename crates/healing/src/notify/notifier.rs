@@ -80,9 +80,10 @@ impl Notifier {
         if matches!(*duty, OutageDuty::Announced) {
             self.send_alert(NotifyOccasion::NeedsHuman, CLUSTER, None);
         }
-        *duty = match leads {
-            true => OutageDuty::OursSince(Instant::now()),
-            false => OutageDuty::Others,
+        *duty = if leads {
+            OutageDuty::OursSince(Instant::now())
+        } else {
+            OutageDuty::Others
         };
     }
 

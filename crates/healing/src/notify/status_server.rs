@@ -141,9 +141,12 @@ mod tests {
             alerts: alerts.clone(),
             token: token.map(|token| token.to_owned().into()),
             private,
-            ready: Arc::new(move || match is_ready.load(Ordering::Relaxed) {
-                true => Ok(()),
-                false => Err("no node was looked at yet".to_owned()),
+            ready: Arc::new(move || {
+                if is_ready.load(Ordering::Relaxed) {
+                    Ok(())
+                } else {
+                    Err("no node was looked at yet".to_owned())
+                }
             }),
         };
         tokio::spawn(server.serve(listener, CancellationToken::new()));

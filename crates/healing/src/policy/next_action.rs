@@ -201,9 +201,12 @@ fn decide_for_unhealthy(
     now: Timestamp,
 ) -> NextAction {
     let was_well = record.well.take().is_some();
-    let rest = |record| match was_well {
-        true => NextAction::Keep(record),
-        false => NextAction::Rest,
+    let rest = |record| {
+        if was_well {
+            NextAction::Keep(record)
+        } else {
+            NextAction::Rest
+        }
     };
     if fault == FailureKind::Network {
         return rest(record);
@@ -239,9 +242,10 @@ fn escalate_remediation(
         }
         return do_action(record, HealingAction::Step(step));
     }
-    let why = match rule.steps.is_empty() {
-        true => "the rule has no remediation steps",
-        false => "no remediation step is left to try",
+    let why = if rule.steps.is_empty() {
+        "the rule has no remediation steps"
+    } else {
+        "no remediation step is left to try"
     };
     record.phase = IncidentPhase::NeedsHuman {
         why: why.to_owned(),

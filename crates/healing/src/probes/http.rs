@@ -152,9 +152,10 @@ impl PrometheusResults {
                 .filter_map(|key| labels.get(*key));
             labels.into_iter().any(named)
         };
-        match series.iter().any(labels) {
-            true => CheckResult::Bad(format!("the Prometheus query matches this node: {query}")),
-            false => CheckResult::Fine,
+        if series.iter().any(labels) {
+            CheckResult::Bad(format!("the Prometheus query matches this node: {query}"))
+        } else {
+            CheckResult::Fine
         }
     }
 }

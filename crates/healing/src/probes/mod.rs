@@ -323,7 +323,7 @@ impl NodeProber {
         member: Option<&Member>,
     ) -> NodeObservation {
         let node = watched.node.as_ref();
-        let planes = groups::planes(&self.site);
+        let planes = groups::control_plane_hosts(&self.site);
         let plane = watched
             .host
             .as_ref()
@@ -396,15 +396,14 @@ fn of_condition(
     let status = &condition.status;
     let bad = is.contains(status) || !not.is_empty() && !not.contains(status);
     let since = condition.last_transition_time.as_ref().map(|time| time.0);
-    match bad {
-        false => (CheckResult::Fine, None),
-        true => {
-            let reason = condition.reason.as_deref().unwrap_or_default();
-            (
-                CheckResult::Bad(format!("{kind} is {status} ({reason})")),
-                since,
-            )
-        }
+    if !bad {
+        (CheckResult::Fine, None)
+    } else {
+        let reason = condition.reason.as_deref().unwrap_or_default();
+        (
+            CheckResult::Bad(format!("{kind} is {status} ({reason})")),
+            since,
+        )
     }
 }
 

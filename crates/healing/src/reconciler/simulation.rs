@@ -106,9 +106,10 @@ impl SimulatedLeaseLink {
         work: impl FnOnce(&mut SimulatedCluster) -> T,
     ) -> BoxFuture<'_, Result<T, KubeError>> {
         let mut cluster = self.0.lock().expect("no panic");
-        let answer = match cluster.api_down || cluster.without_api.contains(&self.1) {
-            true => Err(KubeError::Config("no answer".to_owned())),
-            false => Ok(work(&mut cluster)),
+        let answer = if cluster.api_down || cluster.without_api.contains(&self.1) {
+            Err(KubeError::Config("no answer".to_owned()))
+        } else {
+            Ok(work(&mut cluster))
         };
         Box::pin(ready(answer))
     }
@@ -152,9 +153,10 @@ impl SimulatedEnvironment {
     /// The API server as this daemon reaches it.
     fn api(&self) -> Result<MutexGuard<'_, SimulatedCluster>, String> {
         let cluster = self.cluster();
-        match cluster.api_down || cluster.without_api.contains(&self.daemon) {
-            true => Err("no answer".to_owned()),
-            false => Ok(cluster),
+        if cluster.api_down || cluster.without_api.contains(&self.daemon) {
+            Err("no answer".to_owned())
+        } else {
+            Ok(cluster)
         }
     }
 
@@ -169,17 +171,19 @@ impl SimulatedEnvironment {
     fn read_simulated_node(&self, cluster: &SimulatedCluster, name: &str) -> Option<NodeReading> {
         let node = cluster.nodes.get(name)?;
         let ready = node.is_ready(cluster);
-        let ssh = match cluster.cut_off || !node.is_up() {
-            true => SshStatus::Closed("no route".to_owned()),
-            false => SshStatus::Open {
+        let ssh = if cluster.cut_off || !node.is_up() {
+            SshStatus::Closed("no route".to_owned())
+        } else {
+            SshStatus::Open {
                 boot: node.boot.to_string(),
                 kubelet: !node.kubelet_dead,
                 reaches_api: !cluster.balancer_down,
-            },
+            }
         };
-        let condition = match ready {
-            true => CheckResult::Fine,
-            false => CheckResult::Bad("Ready is Unknown".to_owned()),
+        let condition = if ready {
+            CheckResult::Fine
+        } else {
+            CheckResult::Bad("Ready is Unknown".to_owned())
         };
         let script = match (&ssh, node.check_broken, node.check_bad) {
             (SshStatus::Closed(_), ..) | (_, true, _) => {
@@ -391,15 +395,14 @@ impl Environment for SimulatedEnvironment {
                 if self.cluster().nodes[name].cordon.is_none() {
                     return ActionResult::Vetoed;
                 }
-                match self.dice(20) {
-                    true => {
-                        with(&mut |node| {
-                            node.cordon = node.cordon.filter(|by| *by != OURS);
-                            node.taint = false;
-                        });
-                        ActionResult::GivenUp("a budget".to_owned())
-                    }
-                    false => ActionResult::Done,
+                if self.dice(20) {
+                    with(&mut |node| {
+                        node.cordon = node.cordon.filter(|by| *by != OURS);
+                        node.taint = false;
+                    });
+                    ActionResult::GivenUp("a budget".to_owned())
+                } else {
+                    ActionResult::Done
                 }
             }
             HealingAction::Step(step) => {
@@ -419,9 +422,10 @@ impl Environment for SimulatedEnvironment {
                     }
                     _ => with(&mut |node| node.kubelet_dead &= !helps),
                 }
-                match self.dice(10) {
-                    true => ActionResult::Failed("no answer".to_owned()),
-                    false => ActionResult::Done,
+                if self.dice(10) {
+                    ActionResult::Failed("no answer".to_owned())
+                } else {
+                    ActionResult::Done
                 }
             }
         }

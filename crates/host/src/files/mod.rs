@@ -163,9 +163,10 @@ impl AtomicFile {
             Some(_) => extended::copy(&self.like, &self.file, mode),
             None => true,
         };
-        self.mode = match listed || attributes.mode.is_some() {
-            true => mode,
-            false => mode & !0o070,
+        self.mode = if listed || attributes.mode.is_some() {
+            mode
+        } else {
+            mode & !0o070
         };
         self.file
             .set_permissions(fs::Permissions::from_mode(self.mode))

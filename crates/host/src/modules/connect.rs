@@ -45,9 +45,10 @@ impl Module for ConnectArgs {
             let write = || {
                 // A server that takes no more may still have an answer on its way.
                 io::copy(&mut input, &mut &socket).ok();
-                let sides = match cx.is_cancelled() {
-                    true => Shutdown::Both,
-                    false => Shutdown::Write,
+                let sides = if cx.is_cancelled() {
+                    Shutdown::Both
+                } else {
+                    Shutdown::Write
                 };
                 socket.shutdown(sides).ok();
             };

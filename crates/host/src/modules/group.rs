@@ -68,9 +68,10 @@ impl Module for GroupArgs {
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         self.check_arguments()?;
-        let old = match self.local {
-            true => users::local_group(&self.name),
-            false => users::group_by_name(&self.name),
+        let old = if self.local {
+            users::local_group(&self.name)
+        } else {
+            users::group_by_name(&self.name)
         };
         let mut arguments: Vec<String> = Vec::new();
         let program = match (&old, self.state.as_str()) {

@@ -257,9 +257,10 @@ impl PatternTranslator<'_> {
                     .unwrap_or((&inner[..head], ""));
                 let flags = with_flags(self.flags, on, true, self.bytes)?;
                 self.flags = with_flags(flags, off, false, self.bytes)?;
-                self.out.push_str(match self.flags.ignore_case {
-                    true => "?i:",
-                    false => "?-i:",
+                self.out.push_str(if self.flags.ignore_case {
+                    "?i:"
+                } else {
+                    "?-i:"
                 });
                 self.rest = &inner[head + 1..];
             }

@@ -160,9 +160,10 @@ impl Inventory {
         inventory.nothing_read = read == 0 && !sources.is_empty();
         if inventory.nothing_read && inventory.settings.broken == BrokenSourcePolicy::FailsWhenAll {
             let mut faults = std::mem::take(&mut inventory.warnings);
-            return Err(match faults.is_empty() {
-                true => Diagnostic::new("no inventory was parsed"),
-                false => faults.remove(0),
+            return Err(if faults.is_empty() {
+                Diagnostic::new("no inventory was parsed")
+            } else {
+                faults.remove(0)
             });
         }
         // As in Ansible, which leaves the pieces of broken sources as they lie when there is nothing else.
@@ -213,9 +214,12 @@ impl Inventory {
 
     /// What it was read from, as `ansible_inventory_sources` names it: absolute paths, and lists of hosts.
     pub fn sources(&self) -> Vec<String> {
-        let absolute = |source: &PathBuf| match reader::is_list(source) {
-            true => source.clone(),
-            false => std::path::absolute(source).unwrap_or_else(|_| source.clone()),
+        let absolute = |source: &PathBuf| {
+            if reader::is_list(source) {
+                source.clone()
+            } else {
+                std::path::absolute(source).unwrap_or_else(|_| source.clone())
+            }
         };
         let sources = self.sources.iter().map(absolute);
         sources

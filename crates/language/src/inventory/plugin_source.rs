@@ -54,12 +54,13 @@ pub fn read_named(
     {
         return Ok(());
     }
-    match read(reader, settings, name, path)? {
-        true => Ok(()),
-        false => Err(Diagnostic::new(format!(
+    if read(reader, settings, name, path)? {
+        Ok(())
+    } else {
+        Err(Diagnostic::new(format!(
             "inventory source '{}' could not be verified by inventory plugin '{name}'",
             path.display()
-        ))),
+        )))
     }
 }
 

@@ -89,9 +89,10 @@ impl LoadContext<'_> {
         let Some(requirement) = requirement.filter(|text| !rules.semantics.satisfies(text)) else {
             return;
         };
-        let advice = match AnsibleSemantics::Core219.satisfies(&requirement) {
-            true => ": set ansible_semantics = 2.19 in ansible.cfg",
-            false => "",
+        let advice = if AnsibleSemantics::Core219.satisfies(&requirement) {
+            ": set ansible_semantics = 2.19 in ansible.cfg"
+        } else {
+            ""
         };
         let fault = Diagnostic::new(format!(
             "Collection {collection} does not support Ansible version {}. It requires {requirement}{advice}",

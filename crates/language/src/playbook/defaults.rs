@@ -207,9 +207,10 @@ impl LoadContext<'_> {
         };
         for entry in entries {
             if let Some(module) = entry.as_str() {
-                let module = match module.contains('.') {
-                    true => module.to_owned(),
-                    false => format!("{collection}.{module}"),
+                let module = if module.contains('.') {
+                    module.to_owned()
+                } else {
+                    format!("{collection}.{module}")
                 };
                 into.push(normalize_name(&module));
                 continue;
@@ -219,9 +220,10 @@ impl LoadContext<'_> {
                 let Some(other) = other.as_str() else {
                     continue;
                 };
-                let other = match other.contains('.') {
-                    true => other.to_owned(),
-                    false => format!("{collection}.{other}"),
+                let other = if other.contains('.') {
+                    other.to_owned()
+                } else {
+                    format!("{collection}.{other}")
                 };
                 self.collect(&other, into, seen);
             }

@@ -37,9 +37,10 @@ impl LoadContext<'_> {
                 Ok(false) => self.faults.push(fault),
                 Err(mut unavailable) => {
                     unavailable.place = fault.place;
-                    match self.loader.settings.listing {
-                        true => self.warnings.push(unavailable.mark_unsupported()),
-                        false => self.faults.push(unavailable),
+                    if self.loader.settings.listing {
+                        self.warnings.push(unavailable.mark_unsupported());
+                    } else {
+                        self.faults.push(unavailable);
                     }
                 }
             }

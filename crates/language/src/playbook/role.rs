@@ -252,9 +252,10 @@ impl LoadContext<'_> {
                 .map(|loaded| Arc::clone(&loaded.role))
                 .collect(),
             allow_duplicates: draft.allow_duplicates,
-            public: match entry.by_task {
-                true => call.public,
-                false => !self.loader.settings.rules.private_role_vars,
+            public: if entry.by_task {
+                call.public
+            } else {
+                !self.loader.settings.rules.private_role_vars
             },
             by_task: entry.by_task,
             identity: draft.identity.clone(),

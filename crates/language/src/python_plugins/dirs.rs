@@ -97,9 +97,12 @@ impl PluginDirs {
     pub(crate) fn may_bring(base: &Path, kind: PluginKind, name: &str) -> bool {
         let name = name.strip_prefix("ansible.legacy.").unwrap_or(name);
         let mut files = python_files(&plugin_dir(base, kind), 0).into_iter();
-        files.any(|file| match kind.is_function() {
-            true => fs::read_to_string(file).is_ok_and(|text| text.contains(name)),
-            false => file.file_stem().is_some_and(|stem| stem == name),
+        files.any(|file| {
+            if kind.is_function() {
+                fs::read_to_string(file).is_ok_and(|text| text.contains(name))
+            } else {
+                file.file_stem().is_some_and(|stem| stem == name)
+            }
         })
     }
 

@@ -74,12 +74,11 @@ impl InstalledAnsible {
         if let Some(known) = self.plugins.recall(kind, name) {
             return Ok(known);
         }
-        let found = match self.settings.only_reads && kind.is_function() {
-            true => Err(ONLY_READS.to_owned()),
-            false => {
-                let request = json!({ "kind": kind.name(), "name": name, "built_in": built_in });
-                self.call("templates.exists", request)
-            }
+        let found = if self.settings.only_reads && kind.is_function() {
+            Err(ONLY_READS.to_owned())
+        } else {
+            let request = json!({ "kind": kind.name(), "name": name, "built_in": built_in });
+            self.call("templates.exists", request)
         };
         let of_collection = name.matches('.').count() > 1 && short_name(name) == name;
         let found = match found {

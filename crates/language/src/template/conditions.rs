@@ -23,10 +23,13 @@ impl Templar {
                 Ok(true)
             }
             Value::None => Ok(true),
-            Value::Str(text) if text.text.is_empty() => match self.settings().is_219() {
-                true => self.check_boolean(condition).map(|()| true),
-                false => Ok(true),
-            },
+            Value::Str(text) if text.text.is_empty() => {
+                if self.settings().is_219() {
+                    self.check_boolean(condition).map(|()| true)
+                } else {
+                    Ok(true)
+                }
+            }
             Value::Str(text) => self.public(|trail| self.condition_text(text, trail)),
             other => self.check_boolean(other).map(|()| other.truthy()),
         }
@@ -38,15 +41,16 @@ impl Templar {
             return Ok(());
         }
         let kind = result.type_name();
-        let message = match self.settings().is_219() {
-            true => format!(
+        let message = if self.settings().is_219() {
+            format!(
                 "Conditional result ({}) was derived from value of type '{kind}'. Conditionals must have a boolean result.",
                 Value::Bool(result.truthy()).to_text()
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "Conditional result was of type '{kind}'. Conditional results must be True or False when \
-                 `ALLOW_BROKEN_CONDITIONALS` is disabled, which is the default in Ansible Core >= 2.19."
-            ),
+             `ALLOW_BROKEN_CONDITIONALS` is disabled, which is the default in Ansible Core >= 2.19."
+            )
         };
         Err(TemplateError::new(message).hint("Add `| bool`, `| length > 0` or `is truthy`."))
     }

@@ -211,11 +211,14 @@ impl TimeValue {
     /// How far this lies behind another value of its type; None for other types. `verb` is for the error.
     pub(super) fn distance(&self, other: &Self, verb: &str) -> Option<Result<i128, ValueError>> {
         let ((kind, at), (other_kind, other_at)) = (self.position(), other.position());
-        (self.type_name() == other.type_name()).then(|| match kind == other_kind {
-            true => Ok(at - other_at),
-            false => Err(ValueError::new(format!(
-                "can't {verb} offset-naive and offset-aware datetimes"
-            ))),
+        (self.type_name() == other.type_name()).then(|| {
+            if kind == other_kind {
+                Ok(at - other_at)
+            } else {
+                Err(ValueError::new(format!(
+                    "can't {verb} offset-naive and offset-aware datetimes"
+                )))
+            }
         })
     }
 

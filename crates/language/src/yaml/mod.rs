@@ -57,9 +57,10 @@ pub fn parse_one(
             .ok()
             .and_then(|mut all| all.pop());
         let node = node.unwrap_or_else(|| json::node(&value, &SourceLocation::file(file)));
-        return Ok(match text.contains("__ansible_") {
-            true => json::with_tags(&node),
-            false => node,
+        return Ok(if text.contains("__ansible_") {
+            json::with_tags(&node)
+        } else {
+            node
         });
     }
     let documents = parse_all(text, file, warnings)?;

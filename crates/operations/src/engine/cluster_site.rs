@@ -186,11 +186,12 @@ impl ClusterSite {
 
     /// From a host's name to its roles. The inventory alone decides them.
     pub fn roles(&self) -> impl Fn(&str) -> HostRoles + Sync + use<> {
-        let planes = BTreeSet::from_iter(crate::engine::groups::planes(self));
+        let control_plane_hosts =
+            BTreeSet::from_iter(crate::engine::groups::control_plane_hosts(self));
         let members =
             BTreeSet::from_iter(crate::engine::groups::list_group(self).unwrap_or_default());
         move |host| HostRoles {
-            control_plane: planes.contains(host),
+            control_plane: control_plane_hosts.contains(host),
             etcd: members.contains(host),
         }
     }

@@ -11,7 +11,7 @@ pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master
 pub(crate) const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
 
 /// Hosts of the control plane, as the inventory has them.
-pub fn planes(site: &ClusterSite) -> Vec<String> {
+pub fn control_plane_hosts(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, &PLANES)
 }
 
@@ -22,7 +22,10 @@ pub fn workers(site: &ClusterSite) -> Vec<String> {
 
 /// Hosts that are meant to be nodes of either kind, each once.
 pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
-    planes(site).into_iter().chain(workers(site)).collect()
+    control_plane_hosts(site)
+        .into_iter()
+        .chain(workers(site))
+        .collect()
 }
 
 fn hosts_of(site: &ClusterSite, groups: &[&str]) -> Vec<String> {
@@ -56,7 +59,7 @@ pub(crate) fn list_group(site: &ClusterSite) -> Result<Vec<String>, StepFailure>
 
 /// Hosts whose certificates nobody renews by himself: those of the control plane and of etcd.
 pub fn servers(site: &ClusterSite) -> Vec<String> {
-    let mut hosts = planes(site);
+    let mut hosts = control_plane_hosts(site);
     for host in etcd_hosts(site) {
         if !hosts.contains(&host) {
             hosts.push(host);

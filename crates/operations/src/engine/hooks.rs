@@ -67,9 +67,10 @@ impl HookFiles {
             return Ok(());
         };
         let what = format!("--{}-node", moment.word());
-        let unreached = match self.machine_is_off {
-            true => tagged_playbook::UnreachedDelegate::Fails,
-            false => tagged_playbook::UnreachedDelegate::AsThePlaySays,
+        let unreached = if self.machine_is_off {
+            tagged_playbook::UnreachedDelegate::Fails
+        } else {
+            tagged_playbook::UnreachedDelegate::AsThePlaySays
         };
         tagged_playbook::play(&cx.site, &cx.run, &request, of.host, &what, unreached).await
     }
@@ -88,12 +89,12 @@ impl HookFiles {
                 "the playbook for the hook can't be written: {error}"
             ))
         })?;
-        let told = tagged_playbook::vars([
+        let variables = tagged_playbook::vars([
             ("kopsrun_operation", json!(of.operation)),
             ("kopsrun_node", json!(of.host)),
             ("kopsrun_step", json!(of.step)),
         ]);
-        let mut request = tagged_playbook::request(&cx.site, playbook, of.host, told);
+        let mut request = tagged_playbook::request(&cx.site, playbook, of.host, variables);
         request.host_is_off = self.machine_is_off;
         Ok(Some(request))
     }

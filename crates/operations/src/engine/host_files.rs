@@ -24,9 +24,10 @@ pub(crate) async fn fetch(
         .await
         .map_err(RemoteHostError::from)?;
     let tar = Secret::new(tar);
-    match outcome.failed {
-        true => Err(remote.module_error("_archive", &outcome).into()),
-        false => Ok(tar),
+    if outcome.failed {
+        Err(remote.module_error("_archive", &outcome).into())
+    } else {
+        Ok(tar)
     }
 }
 

@@ -72,9 +72,10 @@ impl StepFailure {
     #[must_use]
     pub fn suggest<S: AsRef<str>>(self, wrong: &str, known: &[S]) -> Self {
         let near = host::suggestions::nearest(wrong, known.iter().map(AsRef::as_ref), 3);
-        match near.is_empty() {
-            true => self,
-            false => self.hint(format!("did you mean {}?", near.join(" or "))),
+        if near.is_empty() {
+            self
+        } else {
+            self.hint(format!("did you mean {}?", near.join(" or ")))
         }
     }
 }
@@ -110,9 +111,10 @@ pub enum StepCheck {
 
 impl StepCheck {
     pub(crate) fn done_if(is_done: bool, how: impl Into<String>) -> Self {
-        match is_done {
-            true => Self::Done(how.into()),
-            false => Self::Needed,
+        if is_done {
+            Self::Done(how.into())
+        } else {
+            Self::Needed
         }
     }
 }
@@ -192,16 +194,18 @@ pub async fn run(
     stop: &CancellationToken,
 ) -> io::Result<StepsEnd> {
     for (index, step) in steps.iter().enumerate() {
-        let (begun, failure) = match stop.is_cancelled() {
-            true => (index, StepFailure::stopped_by_operator()),
-            false => match run_recorded(step.as_ref(), sink).await? {
+        let (begun, failure) = if stop.is_cancelled() {
+            (index, StepFailure::stopped_by_operator())
+        } else {
+            match run_recorded(step.as_ref(), sink).await? {
                 Ok(()) => continue,
                 Err(failure) => (index + 1, failure),
-            },
+            }
         };
-        let unwound = match stop.is_cancelled() {
-            true => RunEnd::Interrupted,
-            false => RunEnd::Unwound,
+        let unwound = if stop.is_cancelled() {
+            RunEnd::Interrupted
+        } else {
+            RunEnd::Unwound
         };
         return unwind(&steps[..begun], step.as_ref(), failure, unwound, sink).await;
     }

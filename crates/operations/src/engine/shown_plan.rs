@@ -17,12 +17,13 @@ pub(crate) fn require_same_steps(
     let is_same = meta.id == shown && records.iter().any(|record| {
         matches!(&record.event, RunEvent::Plan { steps: then, .. } if open_steps(then) == open_steps(steps))
     });
-    match is_same {
-        true => Ok(()),
-        false => Err(StepFailure::new(
-            "the plan has changed since it was shown; nothing was changed",
+    if is_same {
+        Ok(())
+    } else {
+        Err(
+            StepFailure::new("the plan has changed since it was shown; nothing was changed")
+                .hint("show the plan again, and run that one"),
         )
-        .hint("show the plan again, and run that one")),
     }
 }
 

@@ -84,8 +84,8 @@ impl EtcdPrograms {
              $found/etcd --version | sed -n 1p; \
              ETCDCTL_API=3 $found/$r snapshot restore --help 2>&1 | grep -c bump-revision; exit 0"
         );
-        let told = remote.script(&script).await?;
-        let lines: Vec<&str> = told.lines().map(str::trim).collect();
+        let output = remote.script(&script).await?;
+        let lines: Vec<&str> = output.lines().map(str::trim).collect();
         let [dir, restorer, version, bumps] = lines[..] else {
             return Ok(None);
         };
@@ -105,9 +105,9 @@ impl EtcdPrograms {
                 .await?;
         }
         downloaded?;
-        let told = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
+        let output = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
         let path = into.join(TOLD);
-        fs::write(&path, told.to_string())
+        fs::write(&path, output.to_string())
             .map_err(|error| StepFailure::new(format!("{}: {error}", path.display())))?;
         Ok(Self::from_cache(into))
     }
@@ -119,15 +119,16 @@ pub(crate) async fn check_same_architecture(
     to: &RemoteHost,
 ) -> Result<(), StepFailure> {
     let (has, needs) = tokio::try_join!(from.script("uname -m"), to.script("uname -m"))?;
-    match has == needs {
-        true => Ok(()),
-        false => Err(StepFailure::new(format!(
+    if has == needs {
+        Ok(())
+    } else {
+        Err(StepFailure::new(format!(
             "{} is {}, so it can't run the binaries from {} ({})",
             to.name,
             needs.trim(),
             from.name,
             has.trim()
-        ))),
+        )))
     }
 }
 

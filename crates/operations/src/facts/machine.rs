@@ -69,7 +69,7 @@ pub(crate) async fn read_named_files(
     site: &ClusterSite,
     remote: &RemoteHost,
 ) -> Result<BTreeSet<String>, StepFailure> {
-    if !crate::engine::groups::planes(site).contains(&remote.name) {
+    if !crate::engine::groups::control_plane_hosts(site).contains(&remote.name) {
         return Ok(BTreeSet::new());
     }
     Ok(read_machine(remote)

@@ -14,8 +14,8 @@ const GENERIC: [&str; 5] = [
 ];
 
 pub fn guess_name(site: &ClusterSite) -> String {
-    let planes = groups::planes(site);
-    let variable = planes
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let variable = control_plane_hosts
         .first()
         .and_then(|host| (site.variable)(host, "cluster_name"));
     choose_name(variable, &site.cluster)

@@ -46,8 +46,8 @@ pub struct ClusterSpec {
     pub endpoint: ApiEndpoint,
     /// More names and addresses for the API servers' certificates.
     pub extra_names: Vec<String>,
-    pub planes: Vec<String>,
-    /// Hosts that take pods. Some may be in `planes` too.
+    pub control_plane_hosts: Vec<String>,
+    /// Hosts that take pods. Some may be in `control_plane_hosts` too.
     pub workers: Vec<String>,
     /// Files on the controller.
     pub network_manifest: Option<PathBuf>,
@@ -62,8 +62,8 @@ pub struct ClusterSpec {
 impl ClusterSpec {
     /// Connects to no host and opens no file.
     pub fn read(site: &ClusterSite) -> Result<Self, StepFailure> {
-        let planes = groups::planes(site);
-        if planes.is_empty() {
+        let control_plane_hosts = groups::control_plane_hosts(site);
+        if control_plane_hosts.is_empty() {
             let group = groups::PLANES[0];
             return Err(StepFailure::new(format!(
                 "the inventory group '{group}' is missing or empty"
@@ -71,9 +71,9 @@ impl ClusterSpec {
             .hint(format!("list the control-plane hosts in '{group}' and in 'etcd', and the worker hosts in 'kube_node'")));
         }
         let value = |host: &str, name: &str| (site.value)(host, name);
-        let dir = (site.variable)(&planes[0], "inventory_dir").unwrap_or_default();
+        let dir = (site.variable)(&control_plane_hosts[0], "inventory_dir").unwrap_or_default();
         let variables = ClusterVariables {
-            hosts: &planes,
+            hosts: &control_plane_hosts,
             value: &value,
             dir: Path::new(&dir),
         };
@@ -91,11 +91,15 @@ impl ClusterSpec {
     /// Control-plane hosts, then the other nodes; each once.
     pub fn hosts(&self) -> Vec<String> {
         let others = self.workers.iter().filter(|host| !self.is_plane(host));
-        self.planes.iter().chain(others).cloned().collect()
+        self.control_plane_hosts
+            .iter()
+            .chain(others)
+            .cloned()
+            .collect()
     }
 
     pub fn is_plane(&self, host: &str) -> bool {
-        self.planes.iter().any(|plane| plane == host)
+        self.control_plane_hosts.iter().any(|plane| plane == host)
     }
 
     /// In the order in which they are applied.
@@ -143,7 +147,7 @@ impl ClusterVariables<'_> {
             image_repository: self.text_or("kube_image_repo", "registry.k8s.io")?,
             endpoint: self.read_endpoint()?,
             extra_names: self.list("supplementary_addresses_in_ssl_keys")?,
-            planes: self.hosts.to_vec(),
+            control_plane_hosts: self.hosts.to_vec(),
             workers,
             network_manifest: path("kube_network_manifest")?,
             addon_manifests: addons.iter().map(|file| self.path(file)).collect(),

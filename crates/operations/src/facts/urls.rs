@@ -22,8 +22,9 @@ pub(crate) fn is_local(url: &str) -> bool {
 
 /// A name or an address as it stands in a URL: IPv6 in brackets.
 pub fn url_host(host: &str) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]"),
-        false => host.to_owned(),
+    if host.contains(':') {
+        format!("[{host}]")
+    } else {
+        host.to_owned()
     }
 }

@@ -168,8 +168,12 @@ impl AddOptions {
             };
             parts = build_steps(cx, request, all, kube).await?;
         }
-        let planes = groups::planes(&cx.site);
-        if let Some(plane) = self.nodes.iter().find(|host| planes.contains(host)) {
+        let control_plane_hosts = groups::control_plane_hosts(&cx.site);
+        if let Some(plane) = self
+            .nodes
+            .iter()
+            .find(|host| control_plane_hosts.contains(host))
+        {
             let balancers = UpdateBalancers {
                 cx: cx.clone(),
                 without: None,

@@ -109,14 +109,14 @@ pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
 /// The same, and every certificate that was seen.
 pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, CertificateListing) {
     let limits = ExpiryLimits::warn_within(SOON);
-    let planes = servers(site);
+    let control_plane_hosts = servers(site);
     let (meant, hosts, kubernetes, etcd, mut listing, of_workers) = tokio::join!(
         cluster_identity::expected_cluster(site),
         RunIdentity::read_from_hosts(site),
         kubernetes(site),
         status::etcd(site),
-        list_certs::list(site, &planes, &[], limits),
-        list_worker_certificates(site, &planes, limits)
+        list_certs::list(site, &control_plane_hosts, &[], limits),
+        list_worker_certificates(site, &control_plane_hosts, limits)
     );
     listing.certificates.extend(of_workers);
     listing.sort();
@@ -231,19 +231,19 @@ pub(super) fn renew_kubelet_hint(host: &str) -> String {
 pub(super) fn api_hosts(site: &ClusterSite) -> Vec<String> {
     match site.kubeconfig {
         Some(_) => Vec::new(),
-        None => groups::planes(site),
+        None => groups::control_plane_hosts(site),
     }
 }
 
 async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailure> {
     let kube: KubeClient = node::open(site).await?;
     let (version, all) = tokio::try_join!(kube.version(), kube.nodes())?;
-    let planes = groups::planes(site);
+    let control_plane_hosts = groups::control_plane_hosts(site);
     let members = etcd_hosts(site);
     let is = |node: &Node, host: &str| node::find(site, std::slice::from_ref(node), host).is_some();
     let line = |node: &Node| {
         let mut roles = roles(node);
-        let is_plane = planes.iter().any(|host| is(node, host));
+        let is_plane = control_plane_hosts.iter().any(|host| is(node, host));
         if is_plane && !roles.iter().any(|r| r == "control-plane" || r == "master") {
             roles.push("control-plane".to_owned());
         }

@@ -121,9 +121,10 @@ async fn make(
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
     let new_key = format!("{}.new", sibling.key);
-    let keep = match shares_key {
-        true => format!("cp -- {} \"$k\"; ", quote(&sibling.key)),
-        false => String::new(),
+    let keep = if shares_key {
+        format!("cp -- {} \"$k\"; ", quote(&sibling.key))
+    } else {
+        String::new()
     };
     let script = format!(
         "umask 077; k={}; {keep}[ -s \"$k\" ] || openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out \"$k\" 2>/dev/null\n\

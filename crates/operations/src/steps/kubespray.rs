@@ -20,13 +20,14 @@ impl KubesprayCheckout {
     /// The checkout that the inventory names for this host.
     pub(crate) fn for_host(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
         let dir = PathBuf::from((site.variable)(host, "kubespray_dir").unwrap_or_default());
-        match dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
-            true => Ok(Self(dir)),
-            false => Err(StepFailure::new(format!(
+        if dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
+            Ok(Self(dir))
+        } else {
+            Err(StepFailure::new(format!(
                 "{host}: kubespray_dir '{}' is not a kubespray checkout",
                 dir.display()
             ))
-            .hint("set it to the absolute path of a checkout on the controller")),
+            .hint("set it to the absolute path of a checkout on the controller"))
         }
     }
 

@@ -172,13 +172,10 @@ impl PodProbe<'_> {
             Ok(shown.await.map_err(|why| why.message))
         };
         let late = |why: String| {
-            let hint = match why.starts_with(UNSCHEDULED) {
-                true => {
-                    "list the taints that it should have in `node_taints` in the inventory; check the kubelet's `registerWithTaints`"
-                }
-                false => {
-                    "check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system"
-                }
+            let hint = if why.starts_with(UNSCHEDULED) {
+                "list the taints that it should have in `node_taints` in the inventory; check the kubelet's `registerWithTaints`"
+            } else {
+                "check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system"
             };
             StepFailure::new(format!("{host} is Ready, but {why}")).hint(hint)
         };
@@ -210,9 +207,10 @@ impl PodProbe<'_> {
         let taints = node.iter().flat_map(taints);
         let taints = taints.filter(|taint| taint.key != CORDON);
         let taints: Vec<String> = taints.map(|taint| taint.to_string()).collect();
-        Err(StepFailure::new(match taints.is_empty() {
-            true => UNSCHEDULED.to_owned(),
-            false => format!("{UNSCHEDULED} (its taints: {})", taints.join(", ")),
+        Err(StepFailure::new(if taints.is_empty() {
+            UNSCHEDULED.to_owned()
+        } else {
+            format!("{UNSCHEDULED} (its taints: {})", taints.join(", "))
         }))
     }
 

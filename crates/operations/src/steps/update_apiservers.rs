@@ -114,8 +114,8 @@ impl UpdateApiServers {
             .bind_context(&Arc::new(self))
     }
 
-    fn planes(&self) -> Vec<String> {
-        let mut all = groups::planes(&self.cx.site);
+    fn control_plane_hosts(&self) -> Vec<String> {
+        let mut all = groups::control_plane_hosts(&self.cx.site);
         if let Some(with) = self.with.as_ref().filter(|host| !all.contains(host)) {
             all.push(with.clone());
         }
@@ -169,7 +169,7 @@ impl UpdateApiServers {
 
     async fn check_servers(&self) -> Result<StepCheck, StepFailure> {
         let members = self.members().await?;
-        for host in self.planes() {
+        for host in self.control_plane_hosts() {
             // One that can't be entered can't be told anything either.
             if let Ok(Some(_)) = self.outdated_file(&host, &members).await {
                 return Ok(StepCheck::Needed);
@@ -183,7 +183,7 @@ impl UpdateApiServers {
 
     async fn point(&self) -> Result<(), StepFailure> {
         let members = self.members().await?;
-        for host in self.planes() {
+        for host in self.control_plane_hosts() {
             let Ok(Some(ApiServerEdit {
                 remote,
                 path,

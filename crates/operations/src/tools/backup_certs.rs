@@ -21,10 +21,7 @@ impl From<BackupError> for StepFailure {
             BackupError::Refused { message, hints } => Self { message, hints },
             BackupError::RemoteHost(error) => error.into(),
             BackupError::NoSet { ref sets, .. } => {
-                let hint = match sets.is_empty() {
-                    true => "take one while the nodes are healthy: kopsrun backup certs".to_owned(),
-                    false => format!("available sets: {}", sets.join(", ")),
-                };
+                let hint = if sets.is_empty() { "take one while the nodes are healthy: kopsrun backup certs".to_owned() } else { format!("available sets: {}", sets.join(", ")) };
                 Self::new(error.to_string()).hint(hint)
             }
             BackupError::Damaged { .. } => Self::new(error.to_string())
@@ -128,13 +125,14 @@ pub async fn restore(
     holder: &LockHolder,
     sink: &dyn EventSink,
 ) -> Result<RestoredCerts, RestoreFailure> {
-    let _lock = match what.options.check {
-        true => None,
-        false => Some(
+    let _lock = if what.options.check {
+        None
+    } else {
+        Some(
             lock_machines(site, holder)
                 .await
                 .map_err(|error| RestoreFailure::Locked(lock_failure(&error)))?,
-        ),
+        )
     };
     let refused = |failure: StepFailure| RestoreFailure::Refused(failure);
     let set = cluster_identity::newest(site, &what.node, what.set.as_deref())
@@ -162,11 +160,12 @@ pub async fn restore(
             .collect();
     }
     warn_of_left_out_files(&set, &what.node, &options.only, sink);
-    let live = match what.options.force_ca {
-        true => BTreeMap::new(),
-        false => live_authorities(site, &set, &what.node)
+    let live = if what.options.force_ca {
+        BTreeMap::new()
+    } else {
+        live_authorities(site, &set, &what.node)
             .await
-            .map_err(refused)?,
+            .map_err(refused)?
     };
     let remote = site.host(&what.node).await.map_err(|error| match error {
         LinkFailure::Config(failure) => RestoreFailure::Refused(failure),

@@ -44,7 +44,9 @@ impl std::str::FromStr for TunnelTarget {
 /// The way there, tried once.
 pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDialer, StepFailure> {
     let dialer = match end {
-        TunnelTarget::Api => FailoverDialer::new(planes(site).await?, "127.0.0.1", PORT),
+        TunnelTarget::Api => {
+            FailoverDialer::new(control_plane_hosts(site).await?, "127.0.0.1", PORT)
+        }
         TunnelTarget::Etcd => {
             let remotes = status::remotes(site).await;
             if remotes.is_empty() {
@@ -65,7 +67,7 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
                 .filter(|_| known)
                 .find_map(|v| (site.variable)(host, v));
             FailoverDialer::new(
-                planes(site).await?,
+                control_plane_hosts(site).await?,
                 address.as_deref().unwrap_or(host),
                 *port,
             )
@@ -76,13 +78,12 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
     Ok(dialer)
 }
 
-async fn planes(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFailure> {
+async fn control_plane_hosts(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFailure> {
     let (accesses, closed) = node::accesses(site).await?;
-    match accesses.is_empty() {
-        true => {
-            Err(StepFailure::new("all control-plane hosts are unreachable").with_causes(&closed))
-        }
-        false => Ok(accesses),
+    if accesses.is_empty() {
+        Err(StepFailure::new("all control-plane hosts are unreachable").with_causes(&closed))
+    } else {
+        Ok(accesses)
     }
 }
 
@@ -92,15 +93,16 @@ pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
     let names = ["ansible_host", "access_ip", "ip"].iter();
     let address = names.copied().find_map(|name| (site.variable)(&host, name));
     let address = address.unwrap_or(host);
-    Ok(match address.contains(':') {
-        true => format!("https://[{address}]:{PORT}"),
-        false => format!("https://{address}:{PORT}"),
+    Ok(if address.contains(':') {
+        format!("https://[{address}]:{PORT}")
+    } else {
+        format!("https://{address}:{PORT}")
     })
 }
 
 /// The administrator's kubeconfig, made out to this address of the API server.
 pub async fn kubeconfig(site: &ClusterSite, server: &str) -> Result<Secret<String>, StepFailure> {
-    let accesses = planes(site).await?;
+    let accesses = control_plane_hosts(site).await?;
     Ok(kube::first_admin(&accesses).await?.kubeconfig(server))
 }
 

@@ -91,9 +91,10 @@ pub async fn replay(
     let result = crate::run(&request, Arc::new(transport::OfflineTransport), sink).await;
     let mut state = lock(&shadow.state);
     let faults = result.as_ref().err().map_or(&[][..], PlayError::faults);
-    let refusals = match state.playbooks.is_empty() {
-        true => faults.to_vec(),
-        false => Vec::new(),
+    let refusals = if state.playbooks.is_empty() {
+        faults.to_vec()
+    } else {
+        Vec::new()
     };
     if !state.finished && state.diverged.is_none() {
         shadow.compare_early_end(&mut state, faults.first());

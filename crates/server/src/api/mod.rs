@@ -92,9 +92,10 @@ impl IntoResponse for ApiError {
 
 /// What was sent: an object. Nothing at all is an empty one.
 fn parse_body<T: DeserializeOwned>(body: &Bytes) -> Result<T, ApiError> {
-    let object: serde_json::Result<Map<String, Value>> = match body.is_empty() {
-        true => Ok(Map::new()),
-        false => serde_json::from_slice(body),
+    let object: serde_json::Result<Map<String, Value>> = if body.is_empty() {
+        Ok(Map::new())
+    } else {
+        serde_json::from_slice(body)
     };
     // Serde would take a list for an object too.
     let value = object.and_then(|object| serde_json::from_value(object.into()));

@@ -155,12 +155,15 @@ impl Authenticator {
         peer: &ClientPeer,
         what: &str,
     ) -> Result<AuthenticatedUser, AccessRefusal> {
-        guest.map_err(|why| match self.audit_refusal(None, peer, what, &why) {
-            true => AccessRefusal(StatusCode::UNAUTHORIZED, why),
-            false => AccessRefusal(
-                StatusCode::TOO_MANY_REQUESTS,
-                "too many failed sign-in attempts: wait a minute".to_owned(),
-            ),
+        guest.map_err(|why| {
+            if self.audit_refusal(None, peer, what, &why) {
+                AccessRefusal(StatusCode::UNAUTHORIZED, why)
+            } else {
+                AccessRefusal(
+                    StatusCode::TOO_MANY_REQUESTS,
+                    "too many failed sign-in attempts: wait a minute".to_owned(),
+                )
+            }
         })
     }
 
@@ -250,9 +253,10 @@ impl Authenticator {
     async fn admit(&self, request: Request, peer: &ClientPeer) -> Result<Request, AccessRefusal> {
         let guest = self.authenticate(&request, peer)?;
         let (mut parts, body) = request.into_parts();
-        let sent = match is_read_only(&parts.method) {
-            true => Bytes::new(),
-            false => read_body(body).await?,
+        let sent = if is_read_only(&parts.method) {
+            Bytes::new()
+        } else {
+            read_body(body).await?
         };
         if let Some(guest) = guest {
             if !is_read_only(&parts.method) {

@@ -199,11 +199,12 @@ impl UserDirectory {
     /// By the name in a certificate that was checked.
     pub fn by_certificate(&self, name: &str, now: Timestamp) -> Result<AuthenticatedUser, String> {
         let person = self.find_user(name)?;
-        match person.certificate {
-            true => Self::check_expiry(person, AuthMethod::Browser, now),
-            false => Err(format!(
+        if person.certificate {
+            Self::check_expiry(person, AuthMethod::Browser, now)
+        } else {
+            Err(format!(
                 "{name} is not allowed to sign in with a certificate"
-            )),
+            ))
         }
     }
 

@@ -151,12 +151,13 @@ async fn sign_in(
     Form(proof): Form<CsrfProof>,
 ) -> Response {
     let next = local_page(&proof.next);
-    let signed = match auth::is_same_origin(&headers) {
-        true => gate.sign_in(&proof.token, &peer),
-        false => Err((
+    let signed = if auth::is_same_origin(&headers) {
+        gate.sign_in(&proof.token, &peer)
+    } else {
+        Err((
             StatusCode::FORBIDDEN,
             "cross-site request refused".to_owned(),
-        )),
+        ))
     };
     answer_sign_in(signed, next)
 }

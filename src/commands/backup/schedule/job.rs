@@ -192,10 +192,11 @@ fn ping(url: &str) -> Result<(), CliFailure> {
     let output = child
         .wait_with_output()
         .map_err(|error| failed(error.to_string()))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(failed(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(failed(
             String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        )),
+        ))
     }
 }

@@ -462,9 +462,10 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
             history.failures.to_string(),
         ]);
     }
-    context.print(&match all.is_empty() {
-        true => "no jobs yet\n".to_owned(),
-        false => table.text(),
+    context.print(&if all.is_empty() {
+        "no jobs yet\n".to_owned()
+    } else {
+        table.text()
     })?;
     for job in &all {
         context.print(&format!("{}\n", jobs.read_overview(job).describe()))?;

@@ -37,9 +37,10 @@ impl<'a> CursorPosition<'a> {
         } else if word == "--" {
             self.is_after_options = true;
         } else if word.starts_with('-') {
-            let (name, value) = match word.starts_with("--") {
-                true => word.split_once('=').unwrap_or((word, "")),
-                false => word.split_at_checked(2).unwrap_or((word, "")),
+            let (name, value) = if word.starts_with("--") {
+                word.split_once('=').unwrap_or((word, ""))
+            } else {
+                word.split_at_checked(2).unwrap_or((word, ""))
             };
             self.open_option = find_option(self.command, name).filter(|option| {
                 option.get_action().takes_values() && !option.is_require_equals_set()

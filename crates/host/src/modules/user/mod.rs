@@ -179,9 +179,10 @@ impl Module for UserArgs {
 impl UserArgs {
     /// With `local`, a user of a directory service doesn't count.
     fn find_user(&self) -> Option<users::PasswdEntry> {
-        match self.local {
-            true => users::local_user(&self.name),
-            false => users::user_by_name(&self.name),
+        if self.local {
+            users::local_user(&self.name)
+        } else {
+            users::user_by_name(&self.name)
         }
     }
 

@@ -98,12 +98,13 @@ fn comment(text: &str) -> String {
 /// A text that is read as this text again.
 fn scalar(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '/' | '@' | '-');
-    match text.chars().all(is_plain)
+    if text.chars().all(is_plain)
         && !text.starts_with('-')
         && matches!(resolve_plain(text), PlainScalar::Str)
     {
-        true => text.to_owned(),
-        false => serde_json::Value::from(text).to_string(),
+        text.to_owned()
+    } else {
+        serde_json::Value::from(text).to_string()
     }
 }
 

@@ -152,9 +152,12 @@ fn version_sort(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
     for item in value.iterate()? {
         items.push((text_of(&item)?, item));
     }
-    let mut order = |one: &(String, Value), other: &(String, Value)| match reverse {
-        true => loose_order(&other.0, &one.0),
-        false => loose_order(&one.0, &other.0),
+    let mut order = |one: &(String, Value), other: &(String, Value)| {
+        if reverse {
+            loose_order(&other.0, &one.0)
+        } else {
+            loose_order(&one.0, &other.0)
+        }
     };
     let items = try_sort(items, &mut order)?;
     Ok(Value::list(

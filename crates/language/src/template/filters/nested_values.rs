@@ -113,9 +113,10 @@ pub(in crate::template) fn get_path(
     let parsed = syntax::template(&text, &syntax::SyntaxOptions::default())?;
     let vars = IndexMap::from([("whole".to_owned(), value.clone())]);
     let found = interp.render_other(&vars, &parsed, &text, true)?;
-    Ok(match list.is_some_and(|list| list.truthy()) {
-        true => Value::list(vec![found]),
-        false => found,
+    Ok(if list.is_some_and(|list| list.truthy()) {
+        Value::list(vec![found])
+    } else {
+        found
     })
 }
 
@@ -133,9 +134,10 @@ pub(in crate::template) fn to_paths(
     let mut found = IndexMap::new();
     walk(&begin, value, &mut found)?;
     let found = Value::dict(found);
-    Ok(match list.is_some_and(|list| list.truthy()) {
-        true => Value::list(vec![found]),
-        false => found,
+    Ok(if list.is_some_and(|list| list.truthy()) {
+        Value::list(vec![found])
+    } else {
+        found
     })
 }
 
@@ -224,9 +226,10 @@ fn xmlattr(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
     }
     let joined = parts.join(" ");
     let space = space.is_none_or(|space| space.truthy()) && !joined.is_empty();
-    Ok(Value::from(match space {
-        true => format!(" {joined}"),
-        false => joined,
+    Ok(Value::from(if space {
+        format!(" {joined}")
+    } else {
+        joined
     }))
 }
 

@@ -220,9 +220,12 @@ fn random_mac(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
     let strange: Vec<String> = parts
         .iter()
         .filter(|part| !is_byte(part))
-        .map(|part| match part.is_empty() {
-            true => "empty item".to_owned(),
-            false => format!("{part} not hexa byte"),
+        .map(|part| {
+            if part.is_empty() {
+                "empty item".to_owned()
+            } else {
+                format!("{part} not hexa byte")
+            }
         })
         .collect();
     if !strange.is_empty() {

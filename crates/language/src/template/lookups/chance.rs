@@ -63,9 +63,10 @@ pub(super) fn random_string(
     chosen.extend(random_chars(&pool, rest)?);
     chosen.shuffle(&mut rand::rng());
     let text: String = chosen.into_iter().collect();
-    let text = match base64 {
-        true => base64::engine::general_purpose::STANDARD.encode(text),
-        false => text,
+    let text = if base64 {
+        base64::engine::general_purpose::STANDARD.encode(text)
+    } else {
+        text
     };
     Ok(vec![Value::untrusted(text)])
 }

@@ -235,9 +235,10 @@ pub fn loop_items(
 ) -> EvalResult<Vec<Value>> {
     let keeps_marks = KEEP_MARKS.contains(&short_name(name)) && !is_plugin(interp, name)?;
     let found = run(interp, name, args)?;
-    Ok(match keeps_marks {
-        true => found,
-        false => found.iter().map(Value::to_untrusted).collect(),
+    Ok(if keeps_marks {
+        found
+    } else {
+        found.iter().map(Value::to_untrusted).collect()
     })
 }
 

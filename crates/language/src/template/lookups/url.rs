@@ -36,9 +36,10 @@ pub(super) fn url(interp: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
             TemplateError::new(format!("Failed lookup url for {address} : {why}"))
                 .hint("This lookup runs curl on the controller. Check that curl is installed and that the URL is reachable.")
         })?;
-        match split {
-            true => found.extend(text.lines().map(Value::untrusted)),
-            false => found.push(Value::untrusted(text)),
+        if split {
+            found.extend(text.lines().map(Value::untrusted));
+        } else {
+            found.push(Value::untrusted(text));
         }
     }
     Ok(found)

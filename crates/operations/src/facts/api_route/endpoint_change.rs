@@ -28,9 +28,10 @@ impl<'a> LeavingPlane<'a> {
     }
 
     pub(crate) fn names(self, site: &ClusterSite) -> BTreeSet<String> {
-        match self.former.is_empty() {
-            true => names_of(site, self.host),
-            false => self.former.clone(),
+        if self.former.is_empty() {
+            names_of(site, self.host)
+        } else {
+            self.former.clone()
         }
     }
 }
@@ -44,7 +45,7 @@ pub(crate) struct EndpointChange {
 impl EndpointChange {
     /// To the first other control-plane node whose API server is ready and has a certificate for its address. None: there is none.
     pub(crate) async fn away_from(site: &ClusterSite, leaving: LeavingPlane<'_>) -> Option<Self> {
-        for host in groups::planes(site)
+        for host in groups::control_plane_hosts(site)
             .into_iter()
             .filter(|host| host != leaving.host)
         {

@@ -26,9 +26,10 @@ pub(crate) async fn find(
     let serves = former
         .iter()
         .map(|address| super::is_ready(machine, address, PORT));
-    match is_gone && !join_all(serves).await.contains(&true) {
-        true => former,
-        false => BTreeSet::new(),
+    if is_gone && !join_all(serves).await.contains(&true) {
+        former
+    } else {
+        BTreeSet::new()
     }
 }
 
@@ -61,9 +62,10 @@ pub(crate) fn keep_if_unlisted(
     let mut former: BTreeSet<String> = addresses.into_iter().collect();
     former.retain(|address| plain_ip(address).is_some());
     let is_listed = |host: &str| !super::names_of(site, host).is_disjoint(&former);
-    match site.inventory.hosts().iter().any(|host| is_listed(host)) {
-        true => BTreeSet::new(),
-        false => former,
+    if site.inventory.hosts().iter().any(|host| is_listed(host)) {
+        BTreeSet::new()
+    } else {
+        former
     }
 }
 

@@ -90,13 +90,14 @@ impl NodeRoute {
         let kubelet = all("kubelet ").find_map(host_and_port);
         let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));
         let ports = api_ports(kubelet.as_ref());
-        let targets: BTreeSet<String> = match is_local {
-            true => all("backend ")
+        let targets: BTreeSet<String> = if is_local {
+            all("backend ")
                 .filter_map(host_and_port)
                 .filter(|(_, port)| ports.contains(port))
                 .map(|(host, _)| host)
-                .collect(),
-            false => all("resolves ").map(str::to_owned).collect(),
+                .collect()
+        } else {
+            all("resolves ").map(str::to_owned).collect()
         };
         Ok(Self {
             has_balancer: is_local && !targets.is_empty(),
@@ -128,7 +129,7 @@ impl NodeRoute {
     ) -> Option<String> {
         // Names in the inventory can't be compared with addresses.
         if !self.has_balancer
-            || groups::planes(site)
+            || groups::control_plane_hosts(site)
                 .iter()
                 .any(|plane| node::address(site, plane).is_none())
         {
@@ -175,7 +176,7 @@ impl NodeRoute {
     pub(crate) fn has_unknown_balancer(&self, site: &ClusterSite) -> bool {
         !self.has_balancer
             && (self.kubelet.as_ref()).is_some_and(|(host, _)| is_loopback(host))
-            && !groups::planes(site).contains(&self.remote.name)
+            && !groups::control_plane_hosts(site).contains(&self.remote.name)
     }
 
     pub(crate) fn is_external(&self, site: &ClusterSite) -> bool {
@@ -188,7 +189,7 @@ impl NodeRoute {
 }
 
 fn plane_at(site: &ClusterSite, address: &str) -> Option<String> {
-    groups::planes(site)
+    groups::control_plane_hosts(site)
         .into_iter()
         .find(|plane| names_of(site, plane).contains(address))
 }
@@ -230,11 +231,17 @@ async fn read_quickly(site: &ClusterSite) -> Vec<NodeRoute> {
 
 /// How nodes reach the API server, and how their balancers differ from the control plane.
 pub async fn summary(site: &ClusterSite) -> Vec<String> {
-    let (routes, planes) = (read_quickly(site).await, groups::planes(site));
+    let (routes, control_plane_hosts) =
+        (read_quickly(site).await, groups::control_plane_hosts(site));
     let mut lines = describe(site, &routes);
     let problems: BTreeMap<String, &String> = routes
         .iter()
-        .filter_map(|route| Some((route.balancer_problem(site, &planes)?, &route.remote.name)))
+        .filter_map(|route| {
+            Some((
+                route.balancer_problem(site, &control_plane_hosts)?,
+                &route.remote.name,
+            ))
+        })
         .collect();
     lines.extend(
         problems.iter().map(|(problem, host)| {

@@ -171,12 +171,12 @@ async fn list_host_certificates(
     found.retain(|one| !kubelet_files::is_superseded(&one.place, &links));
     found.extend(live(&remote, &found).await);
     // On a worker or a load balancer's host, the certificate behind this port lies on a control-plane node.
-    let planes = crate::engine::groups::planes(site);
-    let has_groups = !planes.is_empty()
+    let control_plane_hosts = crate::engine::groups::control_plane_hosts(site);
+    let has_groups = !control_plane_hosts.is_empty()
         || crate::engine::groups::workers(site)
             .iter()
             .any(|one| one == host);
-    if has_groups && !planes.iter().any(|one| one == host) {
+    if has_groups && !control_plane_hosts.iter().any(|one| one == host) {
         found.retain(|one| one.place != "tls://127.0.0.1:6443");
     }
     Ok((
@@ -212,9 +212,10 @@ async fn live(remote: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCer
             let same = |found: &FoundCertificate| found.certificate == certificate;
             Some(FoundCertificate {
                 place: format!("tls://{address}:{port}"),
-                key: match on_disk.iter().any(same) {
-                    true => KeyState::Match,
-                    false => KeyState::None,
+                key: if on_disk.iter().any(same) {
+                    KeyState::Match
+                } else {
+                    KeyState::None
                 },
                 certificate,
                 key_mode: None,

@@ -71,9 +71,10 @@ pub(crate) async fn read_member_host(
     let data_dir = service.data_dir().to_owned();
     let there = inspect_machine::inspect_machine(remote, &service).await?;
     // What a pod's image has can't be used while the pod stands still: it is brought, as on a host that lacks it.
-    let beside = match service.pod {
-        true => MANIFESTS_ASIDE,
-        false => program.rsplit_once('/').map_or("", |(dir, _)| dir),
+    let beside = if service.pod {
+        MANIFESTS_ASIDE
+    } else {
+        program.rsplit_once('/').map_or("", |(dir, _)| dir)
     }
     .to_owned();
     let tools = tools(remote, &beside, &data_dir).await?;
@@ -221,11 +222,14 @@ for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
 }
 
 /// The hosts of members, and the control-plane nodes apart from them.
-pub(crate) fn all_remotes(hosts: &[RestoreHost], planes: &[RemoteHost]) -> Vec<RemoteHost> {
+pub(crate) fn all_remotes(
+    hosts: &[RestoreHost],
+    control_plane_hosts: &[RemoteHost],
+) -> Vec<RemoteHost> {
     hosts
         .iter()
         .map(|host| &host.remote)
-        .chain(planes)
+        .chain(control_plane_hosts)
         .cloned()
         .collect()
 }

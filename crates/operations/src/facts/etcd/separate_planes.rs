@@ -11,7 +11,7 @@ use serde_json::json;
 
 /// Those that can be entered, and the names of the others.
 pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
-    let mut names = groups::planes(site);
+    let mut names = groups::control_plane_hosts(site);
     names.retain(|name| !crate::engine::groups::is_member(site, name));
     let (remotes, unreached) = super::connect_hosts(site, names).await;
     (
@@ -26,12 +26,12 @@ pub(crate) async fn run_part(
     remotes: &[RemoteHost],
     part: &str,
 ) -> Result<(), StepFailure> {
-    let told = vars([
+    let variables = vars([
         ("etcd_is_member", json!(false)),
         ("etcd_manifests_aside", json!(MANIFESTS_ASIDE)),
     ]);
     let all = remotes
         .iter()
-        .map(|remote| file.run(&remote.name, part, told.clone()));
+        .map(|remote| file.run(&remote.name, part, variables.clone()));
     join_all(all).await.into_iter().collect()
 }

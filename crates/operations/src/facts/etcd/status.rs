@@ -66,10 +66,11 @@ async fn read_status(
     };
     let name = |s: &ObservedMember| s.member.label().to_owned();
     view.members.sort_by_cached_key(name);
-    let held = match view.stale {
+    let held = if view.stale {
         // Without a majority nobody can hold it, and asking takes its time.
-        true => None,
-        false => holder(&etcd).await.unwrap_or_default(),
+        None
+    } else {
+        holder(&etcd).await.unwrap_or_default()
     };
     Ok(EtcdStatus {
         quota: quota(&etcd),

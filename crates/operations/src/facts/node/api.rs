@@ -36,9 +36,10 @@ pub async fn readiness_of(kube: &KubeClient) -> Result<(), String> {
 fn unready(told: &str) -> String {
     let waits = told.split("[-]").skip(1);
     let waits: Vec<&str> = waits.filter_map(|rest| rest.split(' ').next()).collect();
-    match waits.is_empty() {
-        true => told.to_owned(),
-        false => format!("failing checks: {}", waits.join(", ")),
+    if waits.is_empty() {
+        told.to_owned()
+    } else {
+        format!("failing checks: {}", waits.join(", "))
     }
 }
 

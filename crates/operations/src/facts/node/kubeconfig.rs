@@ -47,9 +47,10 @@ impl KubeconfigCluster {
 /// speak to the API server on itself, or name itself as that of the whole cluster, and a worker has none: it goes where the peer does.
 pub(crate) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'a str {
     let server = value(adopted, "server").and_then(|url| host_and_port(&url));
-    match server.is_some_and(|(host, _)| host == own) {
-        true => of_peer,
-        false => adopted,
+    if server.is_some_and(|(host, _)| host == own) {
+        of_peer
+    } else {
+        adopted
     }
 }
 

@@ -8,7 +8,7 @@ pub mod api;
 pub mod parse_labels;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::{PLANES, planes};
+use crate::engine::groups::{PLANES, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
 use constcat::concat;
 use futures::future::join_all;
@@ -40,8 +40,8 @@ impl From<KubeError> for StepFailure {
 pub async fn accesses(
     site: &ClusterSite,
 ) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, StepFailure)>), StepFailure> {
-    let planes = planes(site);
-    if planes.is_empty() {
+    let control_plane_hosts = control_plane_hosts(site);
+    if control_plane_hosts.is_empty() {
         return Err(StepFailure::new(format!(
             "the inventory group '{}' is missing or empty",
             PLANES[0]
@@ -49,9 +49,9 @@ pub async fn accesses(
         .hint("the older names 'kube_master' and 'kube-master' work too")
         .hint("add the control-plane hosts to it, or use a kubeconfig on the controller: --kubeconfig FILE"));
     }
-    let connected = join_all(planes.iter().map(|name| site.host(name))).await;
+    let connected = join_all(control_plane_hosts.iter().map(|name| site.host(name))).await;
     let (mut accesses, mut closed) = (Vec::new(), Vec::new());
-    for (name, result) in planes.into_iter().zip(connected) {
+    for (name, result) in control_plane_hosts.into_iter().zip(connected) {
         match result {
             Ok(remote) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
             Err(why) => closed.push((name, why.into())),
@@ -75,7 +75,7 @@ pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, Ste
     if site.kubeconfig.is_some() {
         return open(site).await.map(Some);
     }
-    if planes(site).is_empty() {
+    if control_plane_hosts(site).is_empty() {
         return Ok(None);
     }
     match KubeClient::open(accesses(site).await?.0).await {
@@ -106,14 +106,14 @@ pub fn check_inventory_groups(
     node: &Node,
     host: &str,
 ) -> Result<(), StepFailure> {
-    match is_plane(node) && !planes(site).iter().any(|plane| plane == host) {
-        false => Ok(()),
-        true => Err(StepFailure::new(format!(
-            "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
-            PLANES[0]
-        ))
-        .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm")),
+    if !is_plane(node) || control_plane_hosts(site).iter().any(|plane| plane == host) {
+        return Ok(());
     }
+    Err(StepFailure::new(format!(
+        "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
+        PLANES[0]
+    ))
+    .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm"))
 }
 
 /// Where a node is, as clouds and operators label it; empty without a label.
@@ -163,8 +163,8 @@ pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, 
 pub(crate) async fn read_kubelet_machine_id(
     machine: &RemoteHost,
 ) -> Result<Option<String>, StepFailure> {
-    let told = machine.script(KUBELET).await?;
-    let mut lines = told.lines();
+    let output = machine.script(KUBELET).await?;
+    let mut lines = output.lines();
     let id = lines.next().unwrap_or_default().trim();
     Ok(lines.next().map(|_| id.to_owned()))
 }
@@ -223,12 +223,17 @@ pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
         let Some(kube) = open_if_there(site).await? else {
             return Ok::<_, StepFailure>(false);
         };
-        let (all, planes) = (kube.nodes().await?, crate::engine::groups::planes(site));
+        let (all, control_plane_hosts) = (
+            kube.nodes().await?,
+            crate::engine::groups::control_plane_hosts(site),
+        );
         Ok(match find(site, &all, host) {
             Some(node) => !runs_on_machine(node, &site.host(host).await?).await?,
             None => {
-                planes.iter().any(|plane| plane == host)
-                    && planes.iter().any(|plane| find(site, &all, plane).is_some())
+                control_plane_hosts.iter().any(|plane| plane == host)
+                    && control_plane_hosts
+                        .iter()
+                        .any(|plane| find(site, &all, plane).is_some())
             }
         })
     };

@@ -103,9 +103,10 @@ impl HostSubstitution {
         }
         let named = |name: &&str| key.contains(*name) || before.ends_with(*name);
         let named = NAMES.iter().any(named);
-        let value = match value == self.from.name && named {
-            true => self.to.name.clone(),
-            false => self.path(value),
+        let value = if value == self.from.name && named {
+            self.to.name.clone()
+        } else {
+            self.path(value)
         };
         format!("{key}{}", self.addresses(&value))
     }

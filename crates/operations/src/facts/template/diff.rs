@@ -22,10 +22,10 @@ pub async fn diff_nodes(
     hosts: [&str; 2],
 ) -> Result<Vec<NodeDifference>, StepFailure> {
     let all = node::open(site).await?.nodes().await?;
-    let planes = groups::planes(site);
+    let control_plane_hosts = groups::control_plane_hosts(site);
     let is_plane = hosts
         .iter()
-        .all(|host| planes.iter().any(|plane| plane == host));
+        .all(|host| control_plane_hosts.iter().any(|plane| plane == host));
     let [one, other] =
         hosts.map(|host| Ok::<_, StepFailure>((host, node::require_node(site, &all, host)?)));
     compare_hosts(site, [one?, other?], is_plane, ProgramCheck::Checksum).await
@@ -83,11 +83,11 @@ pub(crate) async fn find_odd_nodes(
     hosts: &[&str],
     all: &[Node],
 ) -> Vec<OddNode> {
-    let (planes, mut odd) = (groups::planes(site), Vec::new());
+    let (control_plane_hosts, mut odd) = (groups::control_plane_hosts(site), Vec::new());
     for is_plane in [true, false] {
         let of_role = hosts
             .iter()
-            .filter(|host| planes.iter().any(|plane| plane == *host) == is_plane);
+            .filter(|host| control_plane_hosts.iter().any(|plane| plane == *host) == is_plane);
         let reads = Vec::from_iter(of_role.filter_map(|host| {
             let node = node::find(site, all, host).filter(|node| is_ready(node))?;
             Some(read_host(site, host, node, is_plane, ProgramCheck::Size))

@@ -9,7 +9,7 @@ use crate::engine::StepFailure;
 use crate::engine::host_files;
 use crate::facts::api_route::endpoint_change::EndpointChange;
 use crate::facts::machine::{check_node_layout, list_named_files};
-use crate::facts::node::rewrite_settings::NodeNames;
+use crate::facts::node::rewrite_settings::{NodeNames, read_node_names};
 use constcat::concat;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
@@ -97,9 +97,10 @@ impl TemplateNode {
         plane: bool,
         check: ProgramCheck,
     ) -> Result<Self, StepFailure> {
-        let services: Vec<&str> = match plane {
-            true => PLANE.iter().chain(NODE).copied().collect(),
-            false => NODE.to_vec(),
+        let services: Vec<&str> = if plane {
+            PLANE.iter().chain(NODE).copied().collect()
+        } else {
+            NODE.to_vec()
         };
         let machine = MachineModel::read_with_runtime(&remote)
             .await
@@ -199,7 +200,7 @@ impl TemplateNode {
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
             files,
-            who: crate::facts::node::rewrite_settings::read_node_names(node),
+            who: read_node_names(node),
             remote,
         })
     }

@@ -114,9 +114,10 @@ impl<'a> LiveCluster<'a> {
         spec: &ClusterSpec,
     ) -> Result<Self, StepFailure> {
         let etcd_hosts = groups::list_group(site).unwrap_or_default();
-        let view = match etcd_hosts.is_empty() {
-            true => None,
-            false => Some(read_members(site).await?),
+        let view = if etcd_hosts.is_empty() {
+            None
+        } else {
+            Some(read_members(site).await?)
         };
         let mut declared = spec.hosts();
         for host in etcd_hosts {
@@ -210,9 +211,10 @@ impl<'a> LiveCluster<'a> {
     ) -> Result<MachineFinding, StepFailure> {
         let remote = self.site.host(host).await?;
         if let Some(found) = found {
-            return Ok(match node::runs_on_machine(found, &remote).await? {
-                true => MachineFinding::Reachable,
-                false => MachineFinding::Replaced,
+            return Ok(if node::runs_on_machine(found, &remote).await? {
+                MachineFinding::Reachable
+            } else {
+                MachineFinding::Replaced
             });
         }
         // It would be joined under one name, and removed under the other.
@@ -242,7 +244,7 @@ impl<'a> LiveCluster<'a> {
 
     /// By any control-plane node that answers.
     async fn has_packages(&self, spec: &ClusterSpec) -> bool {
-        for host in &spec.planes {
+        for host in &spec.control_plane_hosts {
             if node::find(self.site, &self.nodes, host).is_some_and(is_ready)
                 && let Ok(remote) = self.site.host(host).await
                 && let Ok(answer) = remote.script(PACKAGES).await

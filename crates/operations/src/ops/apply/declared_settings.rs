@@ -96,8 +96,9 @@ fn describe(variable: &str, found: &SettingDifference, place: &str) -> String {
 
 /// Those with a variable of their own. Their defaults say nothing about a cluster that another tool made.
 fn compare_variables(site: &ClusterSite, spec: &ClusterSpec, live: &Json) -> Vec<String> {
-    let is_declared =
-        |name| (spec.planes.first()).is_some_and(|host| (site.variable)(host, name).is_some());
+    let is_declared = |name| {
+        (spec.control_plane_hosts.first()).is_some_and(|host| (site.variable)(host, name).is_some())
+    };
     let mut texts = Vec::new();
     for (variable, declared, place) in [
         ("cluster_name", &spec.name, "/clusterName"),

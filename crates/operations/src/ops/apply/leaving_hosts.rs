@@ -30,7 +30,7 @@ fn peer_address(seen: &ObservedMember) -> Option<&str> {
 
 /// The control-plane hosts run etcd.
 fn is_stacked(site: &ClusterSite) -> bool {
-    groups::planes(site)
+    groups::control_plane_hosts(site)
         .iter()
         .all(|plane| groups::is_member(site, plane))
 }
@@ -132,8 +132,8 @@ pub(super) fn include_hosts(
             let is_group = inventory.groups().iter().any(|group| **group == **name);
             let address = check_way(host, is_group).map_err(refusal)?.to_string();
             // Group variables may name files beside the inventory.
-            let planes = groups::planes(site);
-            let dir = planes
+            let control_plane_hosts = groups::control_plane_hosts(site);
+            let dir = control_plane_hosts
                 .first()
                 .and_then(|plane| (site.variable)(plane, "inventory_dir"));
             let way = vars([
@@ -212,11 +212,12 @@ pub(super) async fn verify_machine(
                 why.message
             );
             let why = why.hint(format!("if it needs other connection settings, keep {name} in the inventory, but in none of the cluster's groups"));
-            return Err(match host.is_down {
-                true => why.hint(format!(
+            return Err(if host.is_down {
+                why.hint(format!(
                     "to confirm that its machine is powered off: --fenced {name}"
-                )),
-                false => why,
+                ))
+            } else {
+                why
             });
         }
     };

@@ -153,9 +153,10 @@ async fn record(site: &ClusterSite, options: &ApplyOptions) -> Result<(), StepFa
         };
         let marks = AppliedMarks::from_marks(&read_declared(site, &host)?);
         let name = node::name(found).to_owned();
-        match marks == AppliedMarks::default() {
-            true => data.remove(&name),
-            false => data.insert(name, serde_json::to_string(&marks).unwrap_or_default()),
+        if marks == AppliedMarks::default() {
+            data.remove(&name)
+        } else {
+            data.insert(name, serde_json::to_string(&marks).unwrap_or_default())
         };
     }
     if data == before {

@@ -199,8 +199,8 @@ impl ApplyPlan {
             ))
             .hint("put it back into the inventory, or remove it: --prune"));
         }
-        let planes = hosts.iter().filter(|host| host.wants_plane);
-        let oldest = planes
+        let control_plane_hosts = hosts.iter().filter(|host| host.wants_plane);
+        let oldest = control_plane_hosts
             .clone()
             .filter_map(|host| Some(host.node.as_ref()?.kubelet))
             .min();
@@ -213,7 +213,11 @@ impl ApplyPlan {
             .hint("raise `kube_version` by one minor version at a time, or name the releases in between with --via"));
         }
         let names = hosts.iter().map(|host| host.name.clone()).collect();
-        self.add(DifferenceKind::Upgrade, names, planes.count() > 0);
+        self.add(
+            DifferenceKind::Upgrade,
+            names,
+            control_plane_hosts.count() > 0,
+        );
         Ok(())
     }
 }

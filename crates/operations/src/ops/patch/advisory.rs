@@ -67,15 +67,16 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
             .zip(1..)
             .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
         return lines
-            .map(
-                |(id, number)| match id.starts_with("CVE-") && is_plain(id) {
-                    true => Ok(ScannerFinding {
+            .map(|(id, number)| {
+                if id.starts_with("CVE-") && is_plain(id) {
+                    Ok(ScannerFinding {
                         id: id.to_owned(),
                         package: None,
-                    }),
-                    false => Err(format!("line {number} is not a CVE ID")),
-                },
-            )
+                    })
+                } else {
+                    Err(format!("line {number} is not a CVE ID"))
+                }
+            })
             .collect();
     }
     let report: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
@@ -110,9 +111,10 @@ pub(super) async fn check(
         .iter()
         .filter_map(|finding| finding.package.as_ref())
         .collect();
-    let changelogs = match findings.iter().any(|finding| finding.package.is_none()) {
-        true => host.call("changelogs").await?,
-        false => String::new(),
+    let changelogs = if findings.iter().any(|finding| finding.package.is_none()) {
+        host.call("changelogs").await?
+    } else {
+        String::new()
     };
     let changelogs: BTreeSet<&str> = changelogs.lines().collect();
     let mut answers = BTreeMap::new();

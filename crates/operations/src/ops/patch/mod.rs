@@ -143,7 +143,7 @@ impl Operation for PatchOptions {
 }
 
 fn is_server(site: &ClusterSite, host: &String) -> bool {
-    crate::engine::groups::is_member(site, host) || groups::planes(site).contains(host)
+    crate::engine::groups::is_member(site, host) || groups::control_plane_hosts(site).contains(host)
 }
 
 /// Those that belong to the cluster. Their package lists are refreshed, also for a plan.
@@ -205,26 +205,26 @@ async fn read_hosts(
 
 /// The hosts on which something is left to do.
 async fn targets(
-    work: &RollingContext,
+    rollout: &RollingContext,
     change: &SystemChange,
     nodes: &[Node],
 ) -> Result<Vec<RollingTarget>, StepFailure> {
     let mut targets = Vec::new();
     for (host, (_, state)) in &change.hosts {
-        let node = node::find(&work.cx.site, nodes, host);
+        let node = node::find(&rollout.cx.site, nodes, host);
         if change.is_done(host, state) && !node.is_some_and(maintenance_cordon::is_held) {
             continue;
         }
         let mut ready = readiness::ReadinessConditions::default();
         if let Some(node) = node {
-            node::check_inventory_groups(&work.cx.site, node, host)?;
-            ready.drivers = work.kube.drivers(node::name(node)).await?;
+            node::check_inventory_groups(&rollout.cx.site, node, host)?;
+            ready.drivers = rollout.kube.drivers(node::name(node)).await?;
         }
         targets.push(RollingTarget {
             name: node.map_or(host.as_str(), node::name).to_owned(),
             host: host.clone(),
             is_node: node.is_some(),
-            plane: groups::planes(&work.cx.site).contains(host),
+            plane: groups::control_plane_hosts(&rollout.cx.site).contains(host),
             ready,
         });
     }
@@ -232,13 +232,13 @@ async fn targets(
 }
 
 async fn plan(
-    work: &Arc<RollingContext>,
+    rollout: &Arc<RollingContext>,
     change: &SystemChange,
     nodes: &[Node],
     targets: Vec<RollingTarget>,
 ) -> Result<PlanPart, StepFailure> {
-    let (site, options) = (&work.cx.site, &work.options);
-    let mut notes = concurrent_maintenance::find_maintenance(&work.kube, nodes).await?;
+    let (site, options) = (&rollout.cx.site, &rollout.options);
+    let mut notes = concurrent_maintenance::find_maintenance(&rollout.kube, nodes).await?;
     concurrent_maintenance::refuse(&notes, options.despite_others)?;
     let updates: BTreeSet<&str> = change
         .hosts
@@ -253,7 +253,7 @@ async fn plan(
     ));
     notes.extend(left_out(change));
     let drained: Vec<_> = targets.iter().filter(|target| target.is_node).collect();
-    notes.extend(rolling::survey_pods(&work.kube, &drained, &options.drain).await?);
+    notes.extend(rolling::survey_pods(&rollout.kube, &drained, &options.drain).await?);
 
     let (mut servers, workers): (Vec<_>, Vec<_>) = targets
         .into_iter()
@@ -266,7 +266,7 @@ async fn plan(
             ));
         }
         let view = status::etcd(site).await?.view;
-        if view.voters().total == 1 || groups::planes(site).len() == 1 {
+        if view.voters().total == 1 || groups::control_plane_hosts(site).len() == 1 {
             notes.push("the cluster has only one control-plane node or etcd member: the API is down while it reboots".to_owned());
         }
         // What is out of service comes first.
@@ -280,7 +280,7 @@ async fn plan(
             )
         });
     }
-    let mut done_before = groups::planes(site);
+    let mut done_before = groups::control_plane_hosts(site);
     done_before.extend(servers.iter().map(|target| target.host.clone()));
     let budget = rolling::budget_nodes(site, nodes, &done_before, &workers);
     let worker_waves = rolling::worker_waves(budget, options.budget, false)?;
@@ -297,11 +297,11 @@ async fn plan(
         RebootPolicy::Always => "install updates, reboot",
         RebootPolicy::Never => "install updates, restart services",
     };
-    let mut all = vec![steps::stage::step(work, "the updates")];
+    let mut all = vec![steps::stage::step(rollout, "the updates")];
     let server_waves = servers.into_iter().map(|target| vec![target]);
     for wave in server_waves.chain(worker_waves) {
         let title = format!("Patch {}", rolling::names(&wave).join(", "));
-        all.push(steps::wave::step(work, wave, title, what)?);
+        all.push(steps::wave::step(rollout, wave, title, what)?);
     }
     Ok(PlanPart::new(notes, all))
 }

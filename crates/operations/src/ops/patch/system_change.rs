@@ -61,41 +61,41 @@ impl SystemChange {
 
     async fn patch(
         &self,
-        work: &RollingContext,
+        rollout: &RollingContext,
         target: &RollingTarget,
     ) -> Result<(), StepFailure> {
         let host = &target.host;
         let (packages, _) = &self.hosts[host];
-        let is_member = crate::engine::groups::is_member(&work.cx.site, host);
+        let is_member = crate::engine::groups::is_member(&rollout.cx.site, host);
         if is_member {
-            let (etcd, _) = status::open(&work.cx.site).await?;
+            let (etcd, _) = status::open(&rollout.cx.site).await?;
             let view = etcd.cluster_view().await?;
-            if let Some(own) = members::of_host(&work.cx.site, &view, host) {
+            if let Some(own) = members::of_host(&rollout.cx.site, &view, host) {
                 members::move_leader_away(&etcd, &view, own.member.id).await?;
             }
         }
         let updates = packages.state("updates").await?.updates;
-        self.record(&work.cx.run, host, |done| {
+        self.record(&rollout.cx.run, host, |done| {
             done.updates.retain(|update| !updates.contains(update));
             done.updates.extend(updates.clone());
         })?;
         packages.install(&updates).await?;
         let now = packages.state("true").await?;
         if self.must_reboot(host, &now) {
-            reboot(work, packages, &now.boot_id).await?;
+            reboot(rollout, packages, &now.boot_id).await?;
         } else {
             let said = packages.restart_services().await?;
-            self.record(&work.cx.run, host, |done| {
+            self.record(&rollout.cx.run, host, |done| {
                 done.restarted.extend(words_after(&said, "restarted "));
                 done.stale = words_after(&said, "stale ");
             })?;
         }
         let boot_id = packages.remote.read_kernel().await?.boot_id;
-        wait(work, host, async || {
+        wait(rollout, host, async || {
             if is_member
                 && !members::of_host(
-                    &work.cx.site,
-                    &status::etcd(&work.cx.site).await?.view,
+                    &rollout.cx.site,
+                    &status::etcd(&rollout.cx.site).await?.view,
                     host,
                 )
                 .is_some_and(ObservedMember::healthy)
@@ -103,16 +103,17 @@ impl SystemChange {
                 return Err(StepFailure::new("its etcd member isn't healthy"));
             }
             // Until then, Ready is what the kubelet said before the reboot.
-            let seen = work
+            let seen = rollout
                 .kube
                 .node(&target.name)
                 .await?
                 .and_then(|node| node.status?.node_info);
-            match seen.is_none_or(|seen| seen.boot_id == boot_id) {
-                true => Ok(()),
-                false => Err(StepFailure::new(
+            if seen.is_none_or(|seen| seen.boot_id == boot_id) {
+                Ok(())
+            } else {
+                Err(StepFailure::new(
                     "its kubelet has not reported the current boot ID yet",
-                )),
+                ))
             }
         })
         .await
@@ -156,34 +157,35 @@ fn save(run: &RecordedRun, report: &BTreeMap<String, PatchedHost>) -> Result<(),
 }
 
 async fn reboot(
-    work: &RollingContext,
+    rollout: &RollingContext,
     packages: &HostPackages,
     boot_id: &str,
 ) -> Result<(), StepFailure> {
     let remote = &packages.remote;
-    work.cx.progress(format!("rebooting {}", remote.name));
+    rollout.cx.progress(format!("rebooting {}", remote.name));
     // The answer is quicker than the reboot that way.
     remote
         .script("setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &")
         .await?;
-    wait(work, &remote.name, async || {
+    wait(rollout, &remote.name, async || {
         let now = tokio::time::timeout(ANSWER, remote.read_kernel())
             .await
             .map_err(|_| StepFailure::new("it is unreachable"))??;
-        match now.boot_id == boot_id {
-            true => Err(StepFailure::new("it hasn't rebooted")),
-            false => Ok(()),
+        if now.boot_id == boot_id {
+            Err(StepFailure::new("it hasn't rebooted"))
+        } else {
+            Ok(())
         }
     })
     .await
 }
 
 async fn wait<F: Future<Output = Result<(), StepFailure>>>(
-    work: &RollingContext,
+    rollout: &RollingContext,
     host: &str,
     is_back: impl Fn() -> F,
 ) -> Result<(), StepFailure> {
-    let limit = work.options.ready_timeout.0;
+    let limit = rollout.options.ready_timeout.0;
     let look = || async { Ok(is_back().await.map_err(|why| why.message)) };
     let late = |why| {
         StepFailure::new(format!(
@@ -192,7 +194,8 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
         ))
         .hint("check its console; no further node will be patched")
     };
-    work.cx
+    rollout
+        .cx
         .wait()
         .uninterruptible()
         .until(&format!("{host} to come back"), (PAUSE, limit), look, late)
@@ -222,28 +225,27 @@ impl NodeChange for SystemChange {
 
     fn apply<'a>(
         &'a self,
-        work: &'a RollingContext,
+        rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()> {
-        Box::pin(self.patch(work, target))
+        Box::pin(self.patch(rollout, target))
     }
 
     fn note_service(
         &self,
-        work: &RollingContext,
+        rollout: &RollingContext,
         host: &str,
         serves: bool,
     ) -> Result<(), StepFailure> {
-        self.record(&work.cx.run, host, |done| {
+        self.record(&rollout.cx.run, host, |done| {
             let since = done
                 .out_of_service_since
                 .take()
                 .unwrap_or_else(Timestamp::now);
-            match serves {
-                true => {
-                    done.out_of_service_seconds += Timestamp::now().duration_since(since).as_secs();
-                }
-                false => done.out_of_service_since = Some(since),
+            if serves {
+                done.out_of_service_seconds += Timestamp::now().duration_since(since).as_secs();
+            } else {
+                done.out_of_service_since = Some(since);
             }
         })
     }

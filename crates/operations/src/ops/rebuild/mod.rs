@@ -55,13 +55,18 @@ impl Operation for RebuildOptions {
             .hint("on a new controller, name the store with --store, or with kopsrun_stores in the inventory")
             .hint("list the sets: kopsrun backup list")
     })?;
-        let contents =
-            SetContents::open(set, cx.site.backup_keys.clone(), declared.planes.clone()).await?;
+        let contents = SetContents::open(
+            set,
+            cx.site.backup_keys.clone(),
+            declared.control_plane_hosts.clone(),
+        )
+        .await?;
         let presence = create::find_cluster(&cx.site).await?;
         if let ClusterPresence::Exists { evidence } = &presence {
             return Err(refuse_existing_cluster(evidence).into());
         }
-        let is_declared = |name: &str| (cx.site.variable)(&declared.planes[0], name).is_some();
+        let is_declared =
+            |name: &str| (cx.site.variable)(&declared.control_plane_hosts[0], name).is_some();
         let configuration = RebuildConfiguration::new(&declared, &is_declared, &contents.cluster);
         let spec = configuration.spec;
         old_cluster::require_silence(&cx.site, &spec, &contents, &presence, self.isolated).await?;
@@ -74,7 +79,7 @@ impl Operation for RebuildOptions {
             seed_files::describe_outside(&files),
             differences::compare_manifests(&spec, &contents),
         ];
-        let work = Arc::new(RebuildContext {
+        let rebuild_context = Arc::new(RebuildContext {
             cx: cx.clone(),
             init_host: create::choose_init_host(&spec, &presence),
             spec,
@@ -84,19 +89,24 @@ impl Operation for RebuildOptions {
         });
         let seed = ClusterSeed {
             origin: self.set.clone(),
-            init_host: work.init_host.clone(),
+            init_host: rebuild_context.init_host.clone(),
             cluster_configuration: Some(configuration.cluster),
             kubelet_configuration: configuration.kubelet,
-            proxy_configuration: work.contents.cluster.proxy.clone(),
+            proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             files,
-            before_init: steps::before_init(&work),
-            after_init: steps::after_init(&work),
-            after_joins: steps::after_joins(&work),
+            before_init: steps::before_init(&rebuild_context),
+            after_init: steps::after_init(&rebuild_context),
+            after_joins: steps::after_joins(&rebuild_context),
         };
-        let creation =
-            create::build_steps(cx, &work.spec, Some(seed), ReadyTimeout::default()).await?;
+        let creation = create::build_steps(
+            cx,
+            &rebuild_context.spec,
+            Some(seed),
+            ReadyTimeout::default(),
+        )
+        .await?;
         Ok((
-            work,
+            rebuild_context,
             PlanPart::from_notes(notes.concat()).followed_by(creation),
         ))
     }

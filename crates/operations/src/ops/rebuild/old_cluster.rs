@@ -54,7 +54,7 @@ pub(super) async fn require_silence(
     isolated: bool,
 ) -> Result<(), StepFailure> {
     let mut accesses: Vec<Box<dyn HostAccess>> = Vec::new();
-    for host in &spec.planes {
+    for host in &spec.control_plane_hosts {
         accesses.push(Box::new(site.host(host).await?));
     }
     if !isolated {

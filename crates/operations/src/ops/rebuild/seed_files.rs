@@ -91,7 +91,7 @@ pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
 /// Nobody can tell which of two keys is the cluster's. A CA certificate may have been renewed on one node only: its key counts.
 pub(super) fn require_same_keys(
     source: ControlPlaneArchive<'_>,
-    planes: &[ControlPlaneArchive<'_>],
+    control_plane_hosts: &[ControlPlaneArchive<'_>],
 ) -> Result<(), StepFailure> {
     let key = |node: &NodeArchive, path: &str| {
         let file = node.file(path).filter(|file| !file.sha256.is_empty())?;
@@ -100,7 +100,9 @@ pub(super) fn require_same_keys(
     };
     for path in KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}")) {
         let ours = key(&source, &path);
-        let mut others = planes.iter().filter(|other| key(other, &path).is_some());
+        let mut others = control_plane_hosts
+            .iter()
+            .filter(|other| key(other, &path).is_some());
         if let Some(other) = others.find(|other| key(other, &path) != ours) {
             return Err(StepFailure::new(format!(
                 "the control-plane nodes {} and {} have different keys in {path}",
@@ -184,7 +186,7 @@ pub(super) async fn require_named_files(
         if contents.files.contains_key(&path) {
             continue;
         }
-        for host in &spec.planes {
+        for host in &spec.control_plane_hosts {
             let script = format!("[ ! -e {} ] || echo yes", quote(&path));
             if site.host(host).await?.script(&script).await?.trim() != "yes" {
                 return Err(StepFailure::new(format!(
@@ -201,7 +203,7 @@ pub(super) async fn require_named_files(
 pub(super) fn describe_omissions(
     manifest: &SetManifest,
     source: ControlPlaneArchive<'_>,
-    planes: &[ControlPlaneArchive<'_>],
+    control_plane_hosts: &[ControlPlaneArchive<'_>],
     cluster: &RecordedCluster,
 ) -> Vec<String> {
     let usual = [
@@ -223,7 +225,7 @@ pub(super) fn describe_omissions(
             missing_key(other).is_none()
                 && (other.file(&file.path)).is_some_and(|other| other.sha256 != file.sha256)
         };
-        if let Some(other) = planes.iter().find(differs)
+        if let Some(other) = control_plane_hosts.iter().find(differs)
             && is_shared(&file.path, cluster)
         {
             notes.push(format!(

@@ -46,11 +46,11 @@ pub(super) struct SetContents {
 }
 
 impl SetContents {
-    /// `planes`: the inventory's control-plane nodes, for a set that records no roles.
+    /// `control_plane_hosts`: the inventory's control-plane nodes, for a set that records no roles.
     pub(super) async fn open(
         set: BackupSet,
         keys: DecryptionKeys,
-        planes: Vec<String>,
+        control_plane_hosts: Vec<String>,
     ) -> Result<Self, StepFailure> {
         let snapshot = set.manifest.snapshot.clone();
         let Some(snapshot) = snapshot.filter(|_| !set.manifest.nodes.is_empty()) else {
@@ -61,12 +61,14 @@ impl SetContents {
             .hint("choose a set whose name begins with `cluster-`: kopsrun backup list"));
         };
         let api_server = set
-            .read_api_server(choose_source(&set, &planes)?, &keys)
+            .read_api_server(choose_source(&set, &control_plane_hosts)?, &keys)
             .await?;
         let api_server = api_server.unwrap_or_default();
-        tokio::task::spawn_blocking(move || Self::read(set, snapshot, api_server, &keys, &planes))
-            .await
-            .map_err(|error| StepFailure::new(error.to_string()))?
+        tokio::task::spawn_blocking(move || {
+            Self::read(set, snapshot, api_server, &keys, &control_plane_hosts)
+        })
+        .await
+        .map_err(|error| StepFailure::new(error.to_string()))?
     }
 
     fn read(
@@ -78,10 +80,10 @@ impl SetContents {
             ..
         }: ApiServerFiles,
         keys: &DecryptionKeys,
-        planes: &[String],
+        control_plane_hosts: &[String],
     ) -> Result<Self, StepFailure> {
-        let source = choose_source(&set, planes)?;
-        let planes = set.manifest.control_planes(planes);
+        let source = choose_source(&set, control_plane_hosts)?;
+        let control_plane_hosts = set.manifest.control_planes(control_plane_hosts);
         let mut files = read_files(&set, &source.node, keys, &|_| true)?;
         // What was a link on the old machine becomes a file.
         for ApiServerFile {
@@ -133,8 +135,9 @@ impl SetContents {
             return Err(refuse_layout(&set, why));
         }
         seed_files::require_keys(source, jiff::Timestamp::now())?;
-        seed_files::require_same_keys(source, &planes)?;
-        let mut notes = seed_files::describe_omissions(&set.manifest, source, &planes, &cluster);
+        seed_files::require_same_keys(source, &control_plane_hosts)?;
+        let mut notes =
+            seed_files::describe_omissions(&set.manifest, source, &control_plane_hosts, &cluster);
         let software = read_software(&set, keys, &mut notes);
         Ok(Self {
             source_node: source.node.clone(),
@@ -167,14 +170,14 @@ fn refuse_layout(set: &BackupSet, why: &str) -> StepFailure {
 /// A control-plane node, if possible one with all keys.
 fn choose_source<'a>(
     set: &'a BackupSet,
-    planes: &[String],
+    control_plane_hosts: &[String],
 ) -> Result<ControlPlaneArchive<'a>, StepFailure> {
     let runs_static_pod = |node: &ControlPlaneArchive<'_>| {
         let has_pod = |dir| node.file(&format!("{dir}/kube-apiserver.yaml")).is_some();
         has_pod(MANIFESTS) || has_pod(MANIFESTS_ASIDE)
     };
-    let planes = set.manifest.control_planes(planes).into_iter();
-    planes
+    let control_plane_hosts = set.manifest.control_planes(control_plane_hosts).into_iter();
+    control_plane_hosts
         .filter(runs_static_pod)
         .min_by_key(|node| seed_files::missing_key(node).is_some())
         .ok_or_else(|| {

@@ -211,9 +211,10 @@ impl DisasterFacts<'_> {
             now == (id, intent.members.len())
         });
         Ok(goes_on.then(|| {
-            match run.is_some_and(|run| run.meta.command == recover_etcd::COMMAND) {
-                true => RecoveryAction::FromSurvivor(None),
-                false => RecoveryAction::Restore(intent.set),
+            if run.is_some_and(|run| run.meta.command == recover_etcd::COMMAND) {
+                RecoveryAction::FromSurvivor(None)
+            } else {
+                RecoveryAction::Restore(intent.set)
             }
         }))
     }

@@ -82,7 +82,7 @@ pub(super) async fn gather(
         Ok::<_, StepFailure>((remote, files, etcd))
     }))
     .await;
-    let mut ground = RenewAccess {
+    let mut observed = RenewAccess {
         remotes: BTreeMap::new(),
         leaves: Vec::new(),
         authorities: Vec::new(),
@@ -94,18 +94,18 @@ pub(super) async fn gather(
     for (host, result) in all.iter().map(ToString::to_string).zip(read) {
         match result {
             Ok((remote, files, etcd)) => {
-                ground.sort(&host, roles(&host), &files, &etcd);
+                observed.sort(&host, roles(&host), &files, &etcd);
                 if options.hosts.contains(&host) {
                     let all = files
                         .values()
                         .flat_map(|file| IssuedCertificate::read_all(file.bytes.expose()));
-                    ground.trusted.extend(all.filter(|issued| issued.ca));
+                    observed.trusted.extend(all.filter(|issued| issued.ca));
                     let damaged = find_certificates::damaged_files(&files);
-                    ground.damaged.extend(damaged.map(|path| {
+                    observed.damaged.extend(damaged.map(|path| {
                         format!("not renewed: {path} on {host} is empty or damaged; to bring it back: kopsrun restore certs {host}")
                     }));
                 }
-                ground.remotes.insert(host, remote);
+                observed.remotes.insert(host, remote);
             }
             // The key of an authority may lie there, but who signs is found without it, or not at all.
             Err(_) if !options.hosts.contains(&host) => {}
@@ -113,7 +113,7 @@ pub(super) async fn gather(
         }
     }
     if unread.is_empty() {
-        return Ok(ground);
+        return Ok(observed);
     }
     let hosts: Vec<&str> = unread.iter().map(|(host, _)| host.as_str()).collect();
     let (names, skipped) = (hosts.join(", "), hosts.join(":!"));

@@ -98,9 +98,10 @@ impl SigningAuthority {
     }
 
     pub(super) fn certificate_use(&self) -> CertificateUse {
-        match self.is_of_etcd {
-            true => CertificateUse::Etcd,
-            false => CertificateUse::Kubernetes,
+        if self.is_of_etcd {
+            CertificateUse::Etcd
+        } else {
+            CertificateUse::Kubernetes
         }
     }
 }
@@ -120,9 +121,10 @@ pub(super) struct LeafCertificate {
 impl LeafCertificate {
     /// For one whose CA can't say it.
     fn certificate_use(&self) -> CertificateUse {
-        match self.is_read_by_etcd || self.place.path.contains("etcd") {
-            true => CertificateUse::Etcd,
-            false => CertificateUse::Kubernetes,
+        if self.is_read_by_etcd || self.place.path.contains("etcd") {
+            CertificateUse::Etcd
+        } else {
+            CertificateUse::Kubernetes
         }
     }
 }
@@ -309,18 +311,19 @@ fn describe_targets(targets: &[RenewTarget]) -> Vec<String> {
             count => format!("{} in {count} files", target.places[0].path),
         };
         let day = |at: Timestamp| at.strftime("%F").to_string();
-        match target.made {
-            true => format!(
+        if target.made {
+            format!(
                 "{realm}: '{}' ({copies}) was renewed by an earlier run and expires {}",
                 target.issued.subject,
                 day(target.issued.not_after)
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "{realm}: '{}' ({copies}) expires {}, after renewal {}",
                 target.issued.subject,
                 day(target.issued.not_after),
                 day(target.not_after)
-            ),
+            )
         }
     };
     targets.iter().map(line).collect()

@@ -61,16 +61,16 @@ impl Operation for RenewOptions {
             return Err(StepFailure::new(why).hint(hint).into());
         }
         let intent = collect_facts::intent(cx, self);
-        let ground = collect_facts::gather(&cx.site, self).await?;
+        let observed = collect_facts::gather(&cx.site, self).await?;
         let now = Timestamp::now();
-        let issuers = ground
+        let issuers = observed
             .leaves
             .iter()
             .map(|leaf| leaf.issued.issuer.clone())
             .collect();
-        let mut plan = facts::plan(ground.leaves, &ground.authorities, &intent, now)?;
+        let mut plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
         plan.remaining
-            .add_authorities(issuers, &ground.trusted, now);
+            .add_authorities(issuers, &observed.trusted, now);
         let due = plan.remaining.count_due();
         let unrenewed = (!self.is_best_effort && due > 0).then(|| {
             format!(
@@ -82,8 +82,8 @@ impl Operation for RenewOptions {
         let members: Vec<String> = group.iter().map(ToString::to_string).collect();
         let health =
             health::HealthBefore::check_health(&cx.site, &members, &plan.targets, now).await?;
-        let is_incomplete = plan.leaves_valid_ones || !ground.damaged.is_empty();
-        plan.notes.extend(ground.damaged);
+        let is_incomplete = plan.leaves_valid_ones || !observed.damaged.is_empty();
+        plan.notes.extend(observed.damaged);
         plan.notes.extend(health.notes());
         let mut findings = RenewFindings {
             context: None,
@@ -97,7 +97,7 @@ impl Operation for RenewOptions {
         if plan.targets.is_empty() {
             return Ok(findings);
         }
-        let unwell = node::unhealthy_control_planes(&ground.remotes, &plan.targets, now).await?;
+        let unwell = node::unhealthy_control_planes(&observed.remotes, &plan.targets, now).await?;
         // With expired certificates there is no way into etcd, and no lock there.
         if let Some(etcd) = health.etcd() {
             cx.lock_etcd(etcd).await?;
@@ -107,7 +107,7 @@ impl Operation for RenewOptions {
             unwell,
             restarted_kubelets: tokio::sync::Mutex::default(),
             first_remaining: plan.remaining.first,
-            remotes: ground.remotes,
+            remotes: observed.remotes,
             signed: tokio::sync::Mutex::default(),
             hosts: order(&plan.targets, &members),
             targets: plan.targets,
@@ -177,8 +177,8 @@ pub(crate) async fn find_due_hosts(
             begin: now,
         },
     };
-    let ground = collect_facts::gather(site, options).await?;
-    let plan = facts::plan(ground.leaves, &ground.authorities, &intent, now)?;
+    let observed = collect_facts::gather(site, options).await?;
+    let plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
     // One that is short-lived, or whose CA expires soon, would be due again at once.
     let limit = now + facts::hours(options.within.unwrap_or_default());
     let due = plan

@@ -134,16 +134,11 @@ impl RenewContext {
 
     /// Wait until the control plane of this node is at work with its new certificates.
     pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
-        match self.has_control_plane(host, &read_machine(self.remote(host)?).await?) {
-            true => {
-                supervise::start_and_wait(
-                    self.remote(host)?,
-                    supervise::START_LIMIT,
-                    self.cx.wait(),
-                )
+        if self.has_control_plane(host, &read_machine(self.remote(host)?).await?) {
+            supervise::start_and_wait(self.remote(host)?, supervise::START_LIMIT, self.cx.wait())
                 .await
-            }
-            false => Ok(()),
+        } else {
+            Ok(())
         }
     }
 

@@ -17,16 +17,18 @@ use std::collections::BTreeSet;
 type ReplacedHosts<'a> = (&'a str, &'a str);
 
 pub(super) fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
-    groups::planes(site).iter().any(|plane| plane == host)
+    groups::control_plane_hosts(site)
+        .iter()
+        .any(|plane| plane == host)
 }
 
 /// Of a control-plane node that keeps its name: the addresses that its new machine doesn't have.
 pub(super) async fn former_addresses(
     cx: &RunContext,
-    (node, home): ReplacedHosts<'_>,
+    (node, target): ReplacedHosts<'_>,
     kube: &KubeClient,
 ) -> Result<BTreeSet<String>, StepFailure> {
-    if home != node || !is_plane_host(&cx.site, node) {
+    if target != node || !is_plane_host(&cx.site, node) {
         return Ok(BTreeSet::new());
     }
     let nodes = kube.nodes().await?;
@@ -38,22 +40,22 @@ pub(super) async fn former_addresses(
 /// The steps before all others, and the one after them. The API server of a node that leaves may end with its member of etcd.
 pub(super) async fn build_steps(
     cx: &RunContext,
-    (node, home): ReplacedHosts<'_>,
+    (node, target): ReplacedHosts<'_>,
     former: &BTreeSet<String>,
     kube: &KubeClient,
 ) -> Result<(PlanPart, Option<SharedStep>), StepFailure> {
     if !is_plane_host(&cx.site, node) {
         return Ok(Default::default());
     }
-    let leaves = (node != home).then_some(node);
-    let moves = node != home || !former.is_empty();
+    let leaves = (node != target).then_some(node);
+    let moves = node != target || !former.is_empty();
     let leaving = moves.then_some(LeavingPlane { host: node, former });
-    let comes = moves.then_some(home);
+    let comes = moves.then_some(target);
     let balancers = leaves.map(|node| UpdateBalancers {
         cx: cx.clone(),
         without: Some(node.to_owned()),
         with: None,
-        later: Some(home.to_owned()),
+        later: Some(target.to_owned()),
         former: BTreeSet::new(),
     });
     let peers = match leaving {
@@ -67,16 +69,16 @@ pub(super) async fn build_steps(
 /// Where a control plane came or moved, the nodes' balancers follow.
 pub(super) fn balancers_step(
     cx: &RunContext,
-    (node, home): ReplacedHosts<'_>,
+    (node, target): ReplacedHosts<'_>,
     former: &BTreeSet<String>,
 ) -> Option<SharedStep> {
     let balancers = UpdateBalancers {
         cx: cx.clone(),
-        without: (home != node).then(|| node.to_owned()),
+        without: (target != node).then(|| node.to_owned()),
         // One that stays under its name is no newcomer, who would go again when this is undone.
-        with: (home != node).then(|| home.to_owned()),
+        with: (target != node).then(|| target.to_owned()),
         later: None,
         former: former.clone(),
     };
-    (is_plane_host(&cx.site, node) || is_plane_host(&cx.site, home)).then(|| balancers.step())
+    (is_plane_host(&cx.site, node) || is_plane_host(&cx.site, target)).then(|| balancers.step())
 }

@@ -40,7 +40,7 @@ pub(super) async fn build_steps(
     }
     // An earlier run may have brought the new one in already.
     let old = now.filter(|node| node.metadata.uid.as_deref() == Some(before.uid.as_str()));
-    let home = options.target_host().to_owned();
+    let target = options.target_host().to_owned();
     let leaving = remove::RemoveOptions {
         node: options.node.clone(),
         goal: remove::RemoveGoal::Remove,
@@ -56,11 +56,11 @@ pub(super) async fn build_steps(
             ..HookFiles::default()
         },
         replaced: true,
-        machine_is_new: is_unconfirmed && home == options.node,
+        machine_is_new: is_unconfirmed && target == options.node,
         ..remove::RemoveOptions::default()
     };
     let request = join::JoinRequest {
-        hosts: std::slice::from_ref(&home),
+        hosts: std::slice::from_ref(&target),
         replaces: Some(&before),
         patience: options.ready_timeout,
         is_unconfirmed,
@@ -68,7 +68,7 @@ pub(super) async fn build_steps(
     // An earlier run was killed after it had deleted the node: what is left on its machine still goes.
     let unfinished = now.is_none()
         && !before.uid.is_empty()
-        && (home != options.node || options.in_place && !member);
+        && (target != options.node || options.in_place && !member);
     let leaves = old.is_some() || unfinished && cx.site.host(&options.node).await.is_ok();
     let build_leave = async || {
         let mut part = PlanPart::default();
@@ -78,7 +78,7 @@ pub(super) async fn build_steps(
         part.intents.push(before.as_run_file());
         Ok::<_, StepFailure>(part)
     };
-    if home != options.node {
+    if target != options.node {
         let joining = join::build_steps(cx, request, &all, kube).await?;
         return Ok(NodeParts {
             leave: build_leave().await?,
@@ -168,11 +168,12 @@ async fn wait_until_unreachable(
     cx.inform(None, format!("the old kubelet of {node} reported recently: waiting until Kubernetes marks it unreachable"));
     let look = async || {
         let now = kube.node(node).await?;
-        Ok(match now.as_ref().is_none_or(is_unreachable) {
-            true => Ok(()),
-            false => Err(format!(
+        Ok(if now.as_ref().is_none_or(is_unreachable) {
+            Ok(())
+        } else {
+            Err(format!(
                 "the kubelet of {node} still reports to the cluster, but not from the machine at its address"
-            )),
+            ))
         })
     };
     let late = |why| {

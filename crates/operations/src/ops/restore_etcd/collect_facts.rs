@@ -175,7 +175,7 @@ fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
 /// The plain snapshot of a set of which every file was compared with the manifest.
 async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile, StepFailure> {
     let (of, keys) = (set.clone(), site.backup_keys.clone());
-    let work = move || {
+    let restore = move || {
         let verdict = snapshot::verify(&of, &keys);
         let nodes_missing = of.manifest.missing.len();
         // What a partial set lacks is told where it is needed.
@@ -190,7 +190,7 @@ async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile,
         let told = told.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
         Ok(snapshot::open(&of, told, &keys)?)
     };
-    tokio::task::spawn_blocking(work)
+    tokio::task::spawn_blocking(restore)
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?
 }

@@ -67,9 +67,9 @@ impl Operation for RestoreEtcdOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let ground = collect_facts::gather(cx, self).await?;
+        let observed = collect_facts::gather(cx, self).await?;
         let plan = plan::plan(
-            &ground.facts,
+            &observed.facts,
             &self.overrides,
             &format!("kopsrun-{}", cx.run.id()),
         )?;
@@ -90,17 +90,17 @@ impl Operation for RestoreEtcdOptions {
         ))
         .into());
         }
-        let (planes, unreached) = connect_planes(&cx.site).await?;
-        let work = Arc::new(restore_context::RestoreContext {
+        let (control_plane_hosts, unreached) = connect_planes(&cx.site).await?;
+        let restore = Arc::new(restore_context::RestoreContext {
             cx: cx.clone(),
-            set: ground.set,
-            snapshot: ground.snapshot,
-            hosts: ground.hosts,
-            planes,
+            set: observed.set,
+            snapshot: observed.snapshot,
+            hosts: observed.hosts,
+            control_plane_hosts,
             intent: plan.intent,
             running: plan.running,
             left: plan.left,
-            known: ground.known,
+            known: observed.known,
             programs: drill::DrillPrograms {
                 image: None,
                 release: None,
@@ -109,11 +109,11 @@ impl Operation for RestoreEtcdOptions {
             },
             verified: std::sync::OnceLock::new(),
         });
-        work.check_step_file()?;
+        restore.check_step_file()?;
         Ok(RestoreFindings {
-            context: work,
-            notes: [plan.notes, ground.notes, unreached].concat(),
-            empty_hosts: ground.empty,
+            context: restore,
+            notes: [plan.notes, observed.notes, unreached].concat(),
+            empty_hosts: observed.empty,
         })
     }
 
@@ -150,12 +150,12 @@ impl Operation for RestoreEtcdOptions {
 
 /// The control-plane nodes without a member that can be reached, and a warning for each of the others.
 async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
-    let (planes, unreached) = separate_planes::connect(site).await;
-    try_join_all(planes.iter().map(control_plane::check_stop)).await?;
+    let (control_plane_hosts, unreached) = separate_planes::connect(site).await;
+    try_join_all(control_plane_hosts.iter().map(control_plane::check_stop)).await?;
     let warnings = unreached.iter().map(|name| {
         format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
     });
-    Ok((planes, warnings.collect()))
+    Ok((control_plane_hosts, warnings.collect()))
 }
 
 /// What a restore of data of this version and size would refuse or warn of, before there is a set of them.

@@ -210,9 +210,10 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
             "add its host to the group 'etcd', or confirm that it is powered off: --fenced {member}"
         )));
     }
-    match facts.machines.is_empty() {
-        true => Err(StepFailure::new("no host is left to restore on")),
-        false => Ok(()),
+    if facts.machines.is_empty() {
+        Err(StepFailure::new("no host is left to restore on"))
+    } else {
+        Ok(())
     }
 }
 
@@ -261,20 +262,17 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
         .machines
         .iter()
         .all(|machine: &RestoreMachine| machine.bumps);
-    let (bump, revision) = match all {
-        true => {
-            let seen = facts.seen_revision.max(facts.set_revision);
-            let revision = raised_revision(seen, facts.clock);
-            let bump = revision.saturating_sub(facts.set_revision);
-            (Some(bump.unsigned_abs()), revision)
-        }
-        false => {
-            // Every write takes an entry of raft's log, so since the last restore the revision grew by no more than the log.
-            let index = i64::try_from(facts.raft_index).unwrap_or(i64::MAX / 4);
-            let fifth = index.saturating_mul(6) / 5 + 1;
-            let margin = (fifth - facts.seen_revision).clamp(MARGIN, MOST);
-            (None, facts.seen_revision.max(facts.set_revision) + margin)
-        }
+    let (bump, revision) = if all {
+        let seen = facts.seen_revision.max(facts.set_revision);
+        let revision = raised_revision(seen, facts.clock);
+        let bump = revision.saturating_sub(facts.set_revision);
+        (Some(bump.unsigned_abs()), revision)
+    } else {
+        // Every write takes an entry of raft's log, so since the last restore the revision grew by no more than the log.
+        let index = i64::try_from(facts.raft_index).unwrap_or(i64::MAX / 4);
+        let fifth = index.saturating_mul(6) / 5 + 1;
+        let margin = (fifth - facts.seen_revision).clamp(MARGIN, MOST);
+        (None, facts.seen_revision.max(facts.set_revision) + margin)
     };
     RestoreIntent {
         set: facts.set.clone(),

@@ -29,7 +29,7 @@ pub(super) struct RestoreContext {
     pub(super) snapshot: PlainFile,
     pub(super) hosts: Vec<RestoreHost>,
     /// Control-plane nodes without a member.
-    pub(super) planes: Vec<RemoteHost>,
+    pub(super) control_plane_hosts: Vec<RemoteHost>,
     pub(super) intent: RestoreIntent,
     /// The new cluster served already when this run began.
     pub(super) running: bool,
@@ -94,15 +94,15 @@ impl RestoreContext {
 
     /// One part on all hosts, also on those of the control plane alone.
     pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), StepFailure> {
-        let (members, planes) = tokio::join!(
+        let (members, control_plane_hosts) = tokio::join!(
             self.parts_on(self.hosts.iter().collect(), part),
-            separate_planes::run_part(self.parts(), &self.planes, part)
+            separate_planes::run_part(self.parts(), &self.control_plane_hosts, part)
         );
-        members.and(planes)
+        members.and(control_plane_hosts)
     }
 
     pub(super) fn all_remotes(&self) -> Vec<RemoteHost> {
-        member_host::all_remotes(&self.hosts, &self.planes)
+        member_host::all_remotes(&self.hosts, &self.control_plane_hosts)
     }
 
     /// What the parts are told. Text from hosts: data, never templated.

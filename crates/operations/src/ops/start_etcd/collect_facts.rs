@@ -57,9 +57,10 @@ pub(super) async fn hosts_with_data(
     let remotes: Vec<_> = hosts.iter().map(|(host, _)| host.remote.clone()).collect();
     let census = detect_quorum::majority(site, &remotes).await?;
     if census.quorum.is_none() {
-        let newest = match census.members.is_empty() {
-            true => furthest_host(&hosts).await,
-            false => None,
+        let newest = if census.members.is_empty() {
+            furthest_host(&hosts).await
+        } else {
+            None
         };
         let stored = match newest {
             Some(host) => stored_data::database(site, host).await?.ok(),
@@ -112,13 +113,14 @@ fn check_majority(
     disks: impl Iterator<Item = WalIdentity>,
 ) -> Result<(), StepFailure> {
     let (there, all) = (known.count_voters(disks), known.voters());
-    match there >= quorum(all) {
-        true => Ok(()),
-        false => Err(StepFailure::new(format!(
-            "only {there} of {all} voters are reachable and have their data; {} are needed for quorum",
-            quorum(all)
-        ))
-        .hint("bring the other members back, or if they are lost: kopsrun recover")),
+    if there >= quorum(all) {
+        Ok(())
+    } else {
+        Err(StepFailure::new(format!(
+        "only {there} of {all} voters are reachable and have their data; {} are needed for quorum",
+        quorum(all)
+    ))
+    .hint("bring the other members back, or if they are lost: kopsrun recover"))
     }
 }
 

@@ -32,7 +32,7 @@ impl Operation for ColdstartOptions {
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let (hosts, mut notes) = collect_facts::hosts_with_data(&cx.site).await?;
-        let (planes, unreached) = separate_planes::connect(&cx.site).await;
+        let (control_plane_hosts, unreached) = separate_planes::connect(&cx.site).await;
         notes.extend(
             unreached
                 .iter()
@@ -46,7 +46,7 @@ impl Operation for ColdstartOptions {
         Ok(Arc::new(ColdstartContext {
             cx: cx.clone(),
             hosts,
-            planes,
+            control_plane_hosts,
             notes,
         }))
     }
@@ -77,7 +77,7 @@ pub(crate) struct ColdstartContext {
     cx: RunContext,
     hosts: Vec<RestoreHost>,
     /// Control-plane nodes without a member.
-    planes: Vec<RemoteHost>,
+    control_plane_hosts: Vec<RemoteHost>,
 }
 
 impl ColdstartContext {

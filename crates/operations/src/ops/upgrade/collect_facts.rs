@@ -28,7 +28,7 @@ pub(super) async fn facts(
 ) -> Result<UpgradeFacts, StepFailure> {
     let all = kube.nodes().await?;
     let (etcd, leader) = etcd(site).await;
-    let planes = groups::planes(site);
+    let control_plane_hosts = groups::control_plane_hosts(site);
     let hosts = site.inventory.hosts();
     let hosts = hosts.iter().map(ToString::to_string);
     let hosts: Vec<(String, &str)> = hosts
@@ -40,11 +40,15 @@ pub(super) async fn facts(
     let look = |node: Node| {
         let host = hosts.iter().find(|(_, name)| *name == node::name(&node));
         let host = host.map_or_else(String::new, |(host, _)| host.clone());
-        let (plane, leads) = (planes.contains(&host), leader.as_ref() == Some(&host));
+        let (plane, leads) = (
+            control_plane_hosts.contains(&host),
+            leader.as_ref() == Some(&host),
+        );
         async move {
-            let server = match plane {
-                true => server(site, &host).await,
-                false => None,
+            let server = if plane {
+                server(site, &host).await
+            } else {
+                None
             };
             let seen = observe_node(&node, host, options)?;
             if seen.chosen {
@@ -77,8 +81,8 @@ pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<EtcdVersion
 
 /// What programs still ask for, and won't find any more. Each API server knows of those that have asked it.
 pub(super) async fn removed_api_usage(site: &ClusterSite, to: EtcdVersion) -> Vec<String> {
-    let planes = groups::planes(site);
-    let asked = planes.iter().map(|host| async move {
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let asked = control_plane_hosts.iter().map(|host| async move {
         let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
         Some(removed_apis::parse_removed_apis(&metrics, to))
     });

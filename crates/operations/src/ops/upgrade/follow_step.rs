@@ -13,22 +13,22 @@ use std::sync::Arc;
 /// The version, and the hosts.
 type FollowStep = (Arc<RollingContext>, String, Vec<String>);
 
-pub(super) fn step(work: &Arc<RollingContext>, version: &str, hosts: Vec<String>) -> SharedStep {
+pub(super) fn step(rollout: &Arc<RollingContext>, version: &str, hosts: Vec<String>) -> SharedStep {
     StepDefinition::once(&format!("kubeadm-{version}"), run)
         .title(format!("Run kubeadm {version} on the other workers"))
         .sentence(format!(
             "on the other workers, upgrade only kubeadm to {version}; they are not drained and keep their kubelet version"
         ))
-        .bind_context(&Arc::new((Arc::clone(work), version.to_owned(), hosts)))
+        .bind_context(&Arc::new((Arc::clone(rollout), version.to_owned(), hosts)))
 }
 
-async fn run((work, version, hosts): &FollowStep) -> Result<String, StepFailure> {
+async fn run((rollout, version, hosts): &FollowStep) -> Result<String, StepFailure> {
     // A node that an earlier run has left half-way comes after this step.
-    let nodes = work.kube.nodes().await?;
+    let nodes = rollout.kube.nodes().await?;
     let is_begun = nodes.iter().any(maintenance_cordon::is_held);
-    work.can_go_on(&[], is_begun).await?;
+    rollout.can_go_on(&[], is_begun).await?;
     let software = SoftwareTarget {
-        cx: &work.cx,
+        cx: &rollout.cx,
         version,
         first: false,
     };

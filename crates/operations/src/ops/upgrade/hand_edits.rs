@@ -138,7 +138,7 @@ async fn render_on_any_plane(
         Ok(output) => return Ok(output),
         Err(why) => why,
     };
-    for host in crate::engine::groups::planes(site)
+    for host in crate::engine::groups::control_plane_hosts(site)
         .iter()
         .filter(|host| **host != own.name)
     {

@@ -47,7 +47,7 @@ pub(super) async fn check(
     let shared = shared
         .and_then(|map| map.data?.remove("kubelet"))
         .unwrap_or_default();
-    let (shared, planes) = (&shared, &groups::planes(site));
+    let (shared, control_plane_hosts) = (&shared, &groups::control_plane_hosts(site));
     let read = targets.values().map(|target| async move {
         let host = target.node.host.as_str();
         let info = node::find(site, nodes, host)
@@ -60,7 +60,7 @@ pub(super) async fn check(
             target.provisioner,
             NodeProvisioner::Kubespray(_) | NodeProvisioner::Own(_)
         ) {
-            check_node_layout(host, &machine, planes.contains(&remote.name))?;
+            check_node_layout(host, &machine, control_plane_hosts.contains(&remote.name))?;
         }
         let found = read_findings(&remote, &machine).await?;
         let has = |finding: &str| found.lines().any(|line| line == finding);

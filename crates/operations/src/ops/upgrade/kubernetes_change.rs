@@ -67,9 +67,9 @@ impl KubernetesChange {
         self.waves.iter().flatten()
     }
 
-    fn software<'a>(&'a self, work: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
+    fn software<'a>(&'a self, rollout: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
         SoftwareTarget {
-            cx: &work.cx,
+            cx: &rollout.cx,
             version: &self.version,
             first,
         }
@@ -91,7 +91,7 @@ impl KubernetesChange {
     /// All nodes get the images, also those that are not selected: kubeadm updates kube-proxy and `CoreDNS` for the whole cluster.
     pub(super) async fn find_bundles(
         &self,
-        work: &RollingContext,
+        rollout: &RollingContext,
     ) -> Result<Vec<String>, StepFailure> {
         let mut hosts: Vec<String> = self
             .targets()
@@ -99,52 +99,56 @@ impl KubernetesChange {
             .map(|one| one.node.host.clone())
             .collect();
         if self.targets().any(|one| one.node.plane) {
-            let nodes = work.kube.nodes().await?;
+            let nodes = rollout.kube.nodes().await?;
             let is_other = |host: &String| {
                 !hosts.contains(host)
-                    && node::find(&work.cx.site, &nodes, host).is_some_and(is_ready)
+                    && node::find(&rollout.cx.site, &nodes, host).is_some_and(is_ready)
             };
-            let others: Vec<String> = groups::planes_and_workers(&work.cx.site)
+            let others: Vec<String> = groups::planes_and_workers(&rollout.cx.site)
                 .into_iter()
                 .filter(is_other)
                 .collect();
             hosts.extend(others);
         }
         let version = BundleVersion::Required(&self.version);
-        let found = BundleSupply::find(&work.cx, &hosts, version).await?;
+        let found = BundleSupply::find(&rollout.cx, &hosts, version).await?;
         Ok(self.bundles.get_or_init(|| found).notes())
     }
 
     /// The step that brings the software to all machines, if any. What is wrong with step files is found now.
     pub(super) fn stage_step(
         &self,
-        work: &Arc<RollingContext>,
+        rollout: &Arc<RollingContext>,
     ) -> Result<Option<SharedStep>, StepFailure> {
         let hosts = self.hosts_by_provisioner();
         for (provisioner, hosts) in &hosts {
             if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
                 return Err(kubespray_rollback_refusal());
             }
-            provisioner.check(hosts[0], self.software(work, false))?;
+            provisioner.check(hosts[0], self.software(rollout, false))?;
         }
-        Ok((!hosts.is_empty()).then(|| steps::stage::step(work, &self.version)))
+        Ok((!hosts.is_empty()).then(|| steps::stage::step(rollout, &self.version)))
     }
 
     /// A step a wave, then one for the followers.
-    pub(super) fn steps(&self, work: &Arc<RollingContext>) -> Result<Vec<SharedStep>, StepFailure> {
+    pub(super) fn steps(
+        &self,
+        rollout: &Arc<RollingContext>,
+    ) -> Result<Vec<SharedStep>, StepFailure> {
         let mut all = Vec::new();
         for wave in &self.waves {
             let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
             let title = self.title(&rolling::names(&nodes).join(", "));
-            let what = match nodes.iter().any(|node| node.plane) {
-                true => format!("control plane and kubelet to {}", self.version),
-                false => format!("kubelet to {}", self.version),
+            let what = if nodes.iter().any(|node| node.plane) {
+                format!("control plane and kubelet to {}", self.version)
+            } else {
+                format!("kubelet to {}", self.version)
             };
-            all.push(steps::wave::step(work, nodes, title, &what)?);
+            all.push(steps::wave::step(rollout, nodes, title, &what)?);
         }
         if !self.followers.is_empty() {
             let hosts = self.followers.iter().map(|one| one.node.host.clone());
-            all.push(follow_step::step(work, &self.version, hosts.collect()));
+            all.push(follow_step::step(rollout, &self.version, hosts.collect()));
         }
         Ok(all)
     }
@@ -156,11 +160,12 @@ impl KubernetesChange {
 }
 
 impl NodeChange for KubernetesChange {
-    fn stage<'a>(&'a self, work: &'a RollingContext) -> ChangeResult<'a, ()> {
+    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
         Box::pin(async {
-            let part = match self.back {
-                true => UpgradePart::StageBack,
-                false => UpgradePart::Stage,
+            let part = if self.back {
+                UpgradePart::StageBack
+            } else {
+                UpgradePart::Stage
             };
             if let Some(bundles) = self.bundles.get() {
                 bundles.copy_packages().await?;
@@ -168,7 +173,7 @@ impl NodeChange for KubernetesChange {
             }
             for (provisioner, hosts) in self.hosts_by_provisioner() {
                 provisioner
-                    .run(part, &hosts.join(","), self.software(work, false))
+                    .run(part, &hosts.join(","), self.software(rollout, false))
                     .await?;
             }
             Ok(())
@@ -177,36 +182,37 @@ impl NodeChange for KubernetesChange {
 
     fn is_applied<'a>(
         &'a self,
-        work: &'a RollingContext,
+        rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, bool> {
         Box::pin(async {
             Ok(!target.plane
-                || collect_facts::server(&work.cx.site, &target.host).await
+                || collect_facts::server(&rollout.cx.site, &target.host).await
                     == EtcdVersion::parse(&self.version))
         })
     }
 
     fn apply<'a>(
         &'a self,
-        work: &'a RollingContext,
+        rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()> {
         Box::pin(async {
-            let part = match self.back {
-                true => UpgradePart::Back,
-                false => UpgradePart::Swap,
+            let part = if self.back {
+                UpgradePart::Back
+            } else {
+                UpgradePart::Swap
             };
-            let provisioner = NodeProvisioner::for_upgrade(&work.cx.site, &target.host)?;
+            let provisioner = NodeProvisioner::for_upgrade(&rollout.cx.site, &target.host)?;
             let mut first = false;
             if target.plane && provisioner == NodeProvisioner::Kubeadm {
-                let known = work.kube.object(KUBEADM).await?.unwrap_or_default();
+                let known = rollout.kube.object(KUBEADM).await?.unwrap_or_default();
                 let known = known["data"]["ClusterConfiguration"].as_str();
                 let line = format!("kubernetesVersion: {}", self.version);
                 first = !known.is_some_and(|text| text.lines().any(|l| l.trim() == line));
             }
             provisioner
-                .run(part, &target.host, self.software(work, first))
+                .run(part, &target.host, self.software(rollout, first))
                 .await
         })
     }

@@ -171,12 +171,13 @@ pub(super) fn apply(
             line(&|machine| machine.flags.contains(flag), &text)
         }));
     }
-    match problems.is_empty() {
-        true => Ok(notes),
-        false => Err(StepFailure {
+    if problems.is_empty() {
+        Ok(notes)
+    } else {
+        Err(StepFailure {
             message: format!("the v{to} kubelet would fail to start on some nodes"),
             hints: problems,
-        }),
+        })
     }
 }
 

@@ -122,11 +122,12 @@ impl Operation for UpgradeOptions {
         let probe_worked = Arc::default();
         let roll = |one: &VersionPlan| {
             let change = Arc::new(KubernetesChange::new(one, &targets, self.back));
-            let work = Arc::new(RollingContext {
+            let rollout = Arc::new(RollingContext {
                 command: COMMAND,
-                step_suffix: match one.version == to {
-                    true => String::new(),
-                    false => format!("-{}", change.version),
+                step_suffix: if one.version == to {
+                    String::new()
+                } else {
+                    format!("-{}", change.version)
                 },
                 cx: cx.clone(),
                 kube: kube.clone(),
@@ -134,7 +135,7 @@ impl Operation for UpgradeOptions {
                 change: Arc::clone(&change) as _,
                 probe_worked: Arc::clone(&probe_worked),
             });
-            (change, work)
+            (change, rollout)
         };
         let rolls: Vec<_> = plan.versions.iter().map(roll).collect();
         let Some((goal, _)) = rolls.last() else {
@@ -143,9 +144,9 @@ impl Operation for UpgradeOptions {
         let mut notes = plan.notes.clone();
         if !self.back {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
-            for (change, work) in &rolls {
+            for (change, rollout) in &rolls {
                 programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
-                notes.extend(change.find_bundles(work).await?);
+                notes.extend(change.find_bundles(rollout).await?);
             }
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);

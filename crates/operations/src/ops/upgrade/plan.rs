@@ -129,14 +129,17 @@ fn waves(
     to: EtcdVersion,
     options: &UpgradeOptions,
 ) -> Result<Vec<Vec<ObservedNode>>, StepFailure> {
-    let (planes, workers): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.plane);
-    let mut planes: Vec<_> = planes
+    let (control_plane_hosts, workers): (Vec<_>, Vec<_>) =
+        nodes.iter().partition(|node| node.plane);
+    let mut control_plane_hosts: Vec<_> = control_plane_hosts
         .into_iter()
         .filter(|node| node.waits_for(to))
         .collect();
     // What is broken can't break more; whoever leads etcd is disturbed once, and last.
-    planes.sort_by_key(|node| (node.serves, node.leads));
-    let planes = planes.into_iter().map(|node| vec![node.clone()]);
+    control_plane_hosts.sort_by_key(|node| (node.serves, node.leads));
+    let control_plane_hosts = control_plane_hosts
+        .into_iter()
+        .map(|node| vec![node.clone()]);
     let is_tried = workers
         .iter()
         .any(|node| node.chosen && !node.waits_for(to));
@@ -151,10 +154,11 @@ fn waves(
         let wave = nodes.iter().filter(|node| wave.contains(&node.name));
         wave.cloned().collect()
     });
-    Ok(match options.back {
+    Ok(if options.back {
         // Kubelets are never newer than their API server.
-        true => workers.chain(planes).collect(),
-        false => planes.chain(workers).collect(),
+        workers.chain(control_plane_hosts).collect()
+    } else {
+        control_plane_hosts.chain(workers).collect()
     })
 }
 
@@ -170,8 +174,10 @@ fn notes(facts: &UpgradeFacts, to: EtcdVersion, options: &UpgradeOptions) -> Vec
     if !stay.is_empty() && !options.back {
         notes.push(format!("not upgraded: {}", stay.join(", ")));
     }
-    let planes = facts.nodes.iter().filter(|node| node.plane);
-    if planes.clone().count() == 1 && planes.clone().any(|node| node.waits_for(to)) {
+    let control_plane_hosts = facts.nodes.iter().filter(|node| node.plane);
+    if control_plane_hosts.clone().count() == 1
+        && control_plane_hosts.clone().any(|node| node.waits_for(to))
+    {
         notes.push(
             "the cluster has only one control-plane node: the API is down while it restarts"
                 .to_owned(),

@@ -125,9 +125,10 @@ impl SoftwareTarget<'_> {
     /// It writes the version as the inventory does, and leaves the pods to us.
     fn for_kubespray(self, host: &str) -> IndexMap<String, Value> {
         let known = (self.cx.site.variable)(host, "kube_version").unwrap_or_default();
-        let version = match known.starts_with('v') {
-            true => self.version,
-            false => self.version.trim_start_matches('v'),
+        let version = if known.starts_with('v') {
+            self.version
+        } else {
+            self.version.trim_start_matches('v')
         };
         vars([
             ("kube_version", json!(version)),

@@ -75,8 +75,9 @@ pub(super) fn stops_at(
             .server
             .is_some_and(|server| server.min(plane.kubelet).minor < version.minor)
     };
-    match node.plane {
-        true => is_behind(node) || node.kubelet == version && all.iter().any(is_behind),
-        false => version_skew::is_too_old(node.kubelet, next) || node.kubelet == version,
+    if node.plane {
+        is_behind(node) || node.kubelet == version && all.iter().any(is_behind)
+    } else {
+        version_skew::is_too_old(node.kubelet, next) || node.kubelet == version
     }
 }

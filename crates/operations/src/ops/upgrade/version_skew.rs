@@ -187,9 +187,10 @@ fn etcd_upgrade_path(now: EtcdVersion, wanted: EtcdVersion) -> String {
     let mut stations = Vec::new();
     for minor in now.minor..=wanted.minor {
         let leaves = rule_for_minor(&LEAVES, minor);
-        let least = match minor == wanted.minor {
-            true => wanted.patch,
-            false => leaves,
+        let least = if minor == wanted.minor {
+            wanted.patch
+        } else {
+            leaves
         };
         let there = minor == now.minor && now.patch >= least;
         if !there {

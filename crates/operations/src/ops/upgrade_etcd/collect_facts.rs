@@ -119,14 +119,14 @@ pub(super) async fn releases(
 
 /// A member may be down only because a run was killed while it restarted.
 pub(super) fn route(
-    work: &EtcdUpgrade,
+    etcd_upgrade: &EtcdUpgrade,
     oldest: EtcdVersion,
     to: &str,
     prefix: &str,
 ) -> Result<Vec<EtcdVersion>, StepFailure> {
-    let there = Vec::from_iter(work.releases.keys().copied());
+    let there = Vec::from_iter(etcd_upgrade.releases.keys().copied());
     let mut route = releases::route(oldest, to, &there, prefix)?;
-    for member in &work.members {
+    for member in &etcd_upgrade.members {
         let (name, installed) = (&member.host.remote.name, member.host.version);
         if let Some(newer) = member
             .running
@@ -140,7 +140,7 @@ pub(super) fn route(
         if member.running.is_some() || installed.is_some() && installed.as_ref() == route.first() {
             continue;
         }
-        if installed != Some(oldest) || !work.releases.contains_key(&oldest) {
+        if installed != Some(oldest) || !etcd_upgrade.releases.contains_key(&oldest) {
             return Err(
                 StepFailure::new(format!("the etcd member on {name} is down"))
                     .hint("bring it back first: kopsrun recover"),
@@ -153,18 +153,20 @@ pub(super) fn route(
 
 /// Notes for the plan. The error names all that is in the way, on all members.
 pub(super) async fn check_hosts(
-    work: &EtcdUpgrade,
+    etcd_upgrade: &EtcdUpgrade,
     route: &[EtcdVersion],
 ) -> Result<Vec<String>, StepFailure> {
     let Some(goal) = route.last() else {
         return Ok(Vec::new());
     };
     let (mut changes, mut problems) = (BTreeSet::new(), Vec::new());
-    for member @ UpgradedMember { host, running, .. } in &work.members {
+    for member @ UpgradedMember { host, running, .. } in &etcd_upgrade.members {
         let (name, file) = (&host.remote.name, &host.settings.file);
         host.service.check_restart(name)?;
         if goal.minor >= 6 && running.is_some_and(|now| now.minor < 6) {
-            let stored = stored_members::read(work, member).await?.differences;
+            let stored = stored_members::read(etcd_upgrade, member)
+                .await?
+                .differences;
             changes.extend((!stored.is_empty()).then(|| {
                 format!(
                     "in the database of {name}, {}: this will be repaired and checked before the upgrade to 3.6",
@@ -220,7 +222,7 @@ pub(super) async fn check_hosts(
                 .map(|flag| format!("{name}: the new etcd no longer supports {flag}, and kopsrun can't convert it where it is set: move it to its own line in {file}")),
         );
     }
-    problems.extend(check_kubeadm(work, *goal).await?);
+    problems.extend(check_kubeadm(etcd_upgrade, *goal).await?);
     if !problems.is_empty() {
         return Err(StepFailure {
             message: format!("etcd {goal} can't be installed yet"),
@@ -228,7 +230,7 @@ pub(super) async fn check_hosts(
         });
     }
     let mut notes = Vec::from_iter(changes);
-    notes.extend((work.members.len() < 3).then(|| {
+    notes.extend((etcd_upgrade.members.len() < 3).then(|| {
         "with fewer than three members, etcd is unavailable while a member restarts".to_owned()
     }));
     notes.push(ROLLBACK_NOTE.to_owned());
@@ -237,13 +239,17 @@ pub(super) async fn check_hosts(
 
 /// The next manifest that kubeadm writes has to start too.
 async fn check_kubeadm(
-    work: &EtcdUpgrade,
+    etcd_upgrade: &EtcdUpgrade,
     goal: EtcdVersion,
 ) -> Result<Option<String>, StepFailure> {
-    if !work.members.iter().any(|member| member.host.service.pod) {
+    if !etcd_upgrade
+        .members
+        .iter()
+        .any(|member| member.host.service.pod)
+    {
         return Ok(None);
     }
-    let Some(kube) = node::open_if_there(&work.cx.site).await? else {
+    let Some(kube) = node::open_if_there(&etcd_upgrade.cx.site).await? else {
         return Ok(None);
     };
     let map = kube.config_map("kube-system", "kubeadm-config").await?;

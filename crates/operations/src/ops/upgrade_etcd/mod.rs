@@ -76,12 +76,13 @@ impl EtcdUpgrade {
         let (etcd, _) = status::open(&cx.site).await?;
         let members = collect_facts::members(&cx.site, &etcd).await?;
         releases.retain(|_, release| {
-            members
-                .iter()
-                .all(|member| match member.host.service.image().is_some() {
-                    true => release.image.is_some(),
-                    false => release.programs.is_some(),
-                })
+            members.iter().all(|member| {
+                if member.host.service.image().is_some() {
+                    release.image.is_some()
+                } else {
+                    release.programs.is_some()
+                }
+            })
         });
         let new = |site, etcd, members, events| {
             Arc::new(Self {
@@ -212,14 +213,14 @@ pub(crate) async fn plan_to_newest(
     if releases.keys().all(|version| Some(*version) <= reached) {
         return Ok(None);
     }
-    let work = EtcdUpgrade::read(cx, options, releases).await?;
-    let newest = work.releases.keys().max().ok_or_else(|| {
+    let etcd_upgrade = EtcdUpgrade::read(cx, options, releases).await?;
+    let newest = etcd_upgrade.releases.keys().max().ok_or_else(|| {
         StepFailure::new("none of the given etcd releases can be installed on all members")
             .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
-    let (goal, part) = work.plan_forward(&to, "--etcd-").await?;
-    Ok(Some(work.to_part(goal, part)))
+    let (goal, part) = etcd_upgrade.plan_forward(&to, "--etcd-").await?;
+    Ok(Some(etcd_upgrade.to_part(goal, part)))
 }
 
 impl Operation for EtcdUpgradeOptions {

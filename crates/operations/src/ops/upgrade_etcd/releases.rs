@@ -66,13 +66,14 @@ pub(super) fn route(
             _ => {}
         }
     }
-    match missing.is_empty() {
-        true => Ok(route),
-        false => Err(StepFailure::new(format!(
-            "the upgrade from {from} to {to} needs etcd {}",
-            missing.join(", then ")
-        ))
-        .hint(format!("give each release with {prefix}programs DIR (containing etcd, etcdctl and etcdutl), or for static pods with {prefix}image registry.k8s.io/etcd:VERSION-0"))),
+    if missing.is_empty() {
+        Ok(route)
+    } else {
+        Err(StepFailure::new(format!(
+        "the upgrade from {from} to {to} needs etcd {}",
+        missing.join(", then ")
+    ))
+    .hint(format!("give each release with {prefix}programs DIR (containing etcd, etcdctl and etcdutl), or for static pods with {prefix}image registry.k8s.io/etcd:VERSION-0")))
     }
 }
 

@@ -14,10 +14,10 @@ pub(super) struct StoredMemberList {
 
 /// From a snapshot of that member.
 pub(super) async fn read(
-    work: &EtcdUpgrade,
+    etcd_upgrade: &EtcdUpgrade,
     member: &UpgradedMember,
 ) -> Result<StoredMemberList, StepFailure> {
-    let (etcd, host) = (&work.etcd, &member.host.remote.name);
+    let (etcd, host) = (&etcd_upgrade.etcd, &member.host.remote.name);
     let failed = |why: &dyn std::fmt::Display| {
         StepFailure::new(format!("the database of {host} can't be read: {why}"))
     };
@@ -26,7 +26,7 @@ pub(super) async fn read(
         .iter()
         .find(|one| one.id == member.id)
         .ok_or_else(|| failed(&"the host is no longer an etcd member"))?;
-    let scratch = UnpackDirectory::new(&work.cx.site.backups)?;
+    let scratch = UnpackDirectory::new(&etcd_upgrade.cx.site.backups)?;
     let path = scratch.path().join("db");
     let mut file = tokio::fs::File::create(&path)
         .await

@@ -60,7 +60,7 @@ pub(super) fn check_cluster(
     match &overview.kubernetes {
         Some(kubernetes) => findings.extend(nodes_of(site, kubernetes, certificates)),
         None if is_cut_off(api_hosts(site)) => unchecked.push("Kubernetes"),
-        None if !groups::planes(site).is_empty() || site.kubeconfig.is_some() => findings.push(
+        None if !groups::control_plane_hosts(site).is_empty() || site.kubeconfig.is_some() => findings.push(
             of_all(
                 "kubernetes",
                 FindingState::Bad,
@@ -195,9 +195,10 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
                 .advise("add or remove a member to get an odd number"),
         );
     }
-    let reclaim = match view.members.iter().all(ObservedMember::healthy) {
-        true => "free up space: kopsrun etcd reclaim",
-        false => RECOVER,
+    let reclaim = if view.members.iter().all(ObservedMember::healthy) {
+        "free up space: kopsrun etcd reclaim"
+    } else {
+        RECOVER
     };
     for alarm in &view.alarms {
         findings.push(
@@ -287,9 +288,10 @@ fn nodes_of(
         {
             let told =
                 format!("unsupported version skew: kubelet v{kubelet}, API server v{server}");
-            let to = match kubelet > server {
-                true => format!("upgrade the control plane first: kopsrun upgrade --to v{kubelet}"),
-                false => format!("kopsrun upgrade --to v{server} --limit {name}"),
+            let to = if kubelet > server {
+                format!("upgrade the control plane first: kopsrun upgrade --to v{kubelet}")
+            } else {
+                format!("kopsrun upgrade --to v{server} --limit {name}")
             };
             findings.push(finding(FindingState::Bad, told).advise(to));
         }

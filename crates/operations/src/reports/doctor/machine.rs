@@ -78,12 +78,12 @@ impl MachineReadings {
 pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     let fine = |what, told: &str| DoctorFinding::new(host, what, FindingState::Fine, told);
     let mut findings = vec![fine("ssh", "login works")];
-    findings.push(match machine.root {
-        true => fine("root", "tasks run as root"),
-        false => DoctorFinding::new(host, "root", FindingState::Bad, "tasks don't run as root")
-            .advise(
-                "enable privilege escalation: ansible_become: true in the inventory, or --become",
-            ),
+    findings.push(if machine.root {
+        fine("root", "tasks run as root")
+    } else {
+        DoctorFinding::new(host, "root", FindingState::Bad, "tasks don't run as root").advise(
+            "enable privilege escalation: ansible_become: true in the inventory, or --become",
+        )
     });
     findings.push(clock(host, machine));
     findings.extend(disks(host, machine));
@@ -100,9 +100,10 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
         failed => {
             let ours = ["kubelet", "etcd", "containerd", "kube-", "docker", "crio"];
             let is_ours = |unit: &String| ours.iter().any(|name| unit.starts_with(name));
-            let state = match failed.iter().any(is_ours) {
-                true => FindingState::Bad,
-                false => FindingState::Warning,
+            let state = if failed.iter().any(is_ours) {
+                FindingState::Bad
+            } else {
+                FindingState::Warning
             };
             let told = format!("failed systemd units: {}", failed.join(", "));
             let log = format!("read the log on the host: journalctl -u {}", failed[0]);
@@ -116,13 +117,15 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
     let off = machine.ahead.abs();
     let set = "enable time synchronisation on all hosts, with chrony or: systemctl enable --now systemd-timesyncd";
     if off > clock::WARNING {
-        let direction = match machine.ahead.is_negative() {
-            true => "behind",
-            false => "ahead of",
+        let direction = if machine.ahead.is_negative() {
+            "behind"
+        } else {
+            "ahead of"
         };
-        let state = match off > clock::LIMIT {
-            true => FindingState::Bad,
-            false => FindingState::Warning,
+        let state = if off > clock::LIMIT {
+            FindingState::Bad
+        } else {
+            FindingState::Warning
         };
         let seconds = off.as_secs_f64();
         let told = format!("the clock is {seconds:.1} s {direction} the controller's");
@@ -157,17 +160,19 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         if space >= SPACE && inodes >= INODES {
             continue;
         }
-        let state = match space < FULL || inodes < FULL {
-            true => FindingState::Bad,
-            false => FindingState::Warning,
+        let state = if space < FULL || inodes < FULL {
+            FindingState::Bad
+        } else {
+            FindingState::Warning
         };
-        let told = match space < SPACE {
-            true => format!(
+        let told = if space < SPACE {
+            format!(
                 "{:.0} % disk space free on {place} ({} MiB)",
                 space * 100.0,
                 disk.free_mib
-            ),
-            false => format!("{:.0} % of inodes free on {place}", inodes * 100.0),
+            )
+        } else {
+            format!("{:.0} % of inodes free on {place}", inodes * 100.0)
         };
         let look = format!(
             "see what uses the space: du -xh {place} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M"

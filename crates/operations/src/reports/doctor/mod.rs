@@ -92,8 +92,12 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let site = &site.for_report();
     let hosts = site.inventory.hosts();
     let machines = join_all(hosts.iter().map(|host| machine(site, host)));
-    let planes = groups::planes(site);
-    let servers = join_all(planes.iter().map(|host| api::readiness(site, host)));
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let servers = join_all(
+        control_plane_hosts
+            .iter()
+            .map(|host| api::readiness(site, host)),
+    );
     let (machines, (overview, certificates), servers, (routes, _)) = tokio::join!(
         machines,
         cluster_status::with_certificates(site),
@@ -118,7 +122,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let entered = |host: &str| seen.iter().any(|(name, m)| name == host && m.root);
     // Where none answers, Kubernetes itself is what is wrong.
     if overview.kubernetes.is_some() {
-        let serving = planes
+        let serving = control_plane_hosts
             .iter()
             .zip(&servers)
             .filter(|(_, ready)| ready.is_ok());
@@ -134,7 +138,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             .flatten(),
         );
         // The first question came while all other checks ran on that host, and an API server gives etcd only two seconds.
-        let doubted = planes
+        let doubted = control_plane_hosts
             .iter()
             .filter(|host| entered(host) && !serving.contains(host));
         let again = doubted.map(async |host| (host, api::readiness(site, host).await));

@@ -141,7 +141,7 @@ impl CreateContext {
         &self.nodes[0]
     }
 
-    pub(super) fn planes(&self) -> impl Iterator<Item = &PlannedNode> {
+    pub(super) fn control_plane_hosts(&self) -> impl Iterator<Item = &PlannedNode> {
         self.nodes.iter().filter(|node| node.registration.is_plane)
     }
 

@@ -65,7 +65,11 @@ pub(crate) struct ClusterSeed {
 pub(crate) fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -> String {
     match presence {
         ClusterPresence::HalfMade { init_host, .. } => init_host.clone(),
-        _ => spec.planes.first().cloned().unwrap_or_default(),
+        _ => spec
+            .control_plane_hosts
+            .first()
+            .cloned()
+            .unwrap_or_default(),
     }
 }
 
@@ -94,23 +98,24 @@ pub(crate) async fn build_steps(
         .map(std::mem::take)
     });
     let [before_init, after_init, after_joins] = seed_steps.unwrap_or_default();
-    let work = CreateContext::new(cx, spec, seed, (&init_host, &states), ready_timeout.0).await?;
-    let work = Arc::new(work);
+    let creation =
+        CreateContext::new(cx, spec, seed, (&init_host, &states), ready_timeout.0).await?;
+    let creation = Arc::new(creation);
     let is_verified =
         |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
-    let last = after_joins.ends_with(Some(steps::marks::remove_step(&work)));
+    let last = after_joins.ends_with(Some(steps::marks::remove_step(&creation)));
     if states.iter().any(is_verified) {
         return Ok(last);
     }
-    preconditions::check_machines(&work, &states).await?;
-    let mut notes = plan_notes::describe_cluster(&work);
+    preconditions::check_machines(&creation, &states).await?;
+    let mut notes = plan_notes::describe_cluster(&creation);
     if presence != ClusterPresence::Absent {
         notes.push(format!(
             "an earlier run began this cluster on {init_host}; this run continues it, and resets nothing"
         ));
     }
-    let wanted = work.version.to_string();
+    let wanted = creation.version.to_string();
     let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
     notes.extend(bundles.notes());
-    Ok(steps::build_part(&work, bundles, notes, [before_init, after_init])?.followed_by(last))
+    Ok(steps::build_part(&creation, bundles, notes, [before_init, after_init])?.followed_by(last))
 }

@@ -20,26 +20,29 @@ const LASTING_VARIABLES: [&str; 12] = [
     "supplementary_addresses_in_ssl_keys",
 ];
 
-pub(super) fn describe_cluster(work: &CreateContext) -> Vec<String> {
-    let planes = &work.spec.planes;
-    let [pods, services, domain] = work.networking();
+pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
+    let control_plane_hosts = &creation.spec.control_plane_hosts;
+    let [pods, services, domain] = creation.networking();
     let mut notes = vec![
         format!(
             "Kubernetes v{} with {} and {}; API endpoint: {}",
-            work.version,
-            count_of(planes.len(), "control-plane node"),
-            count_of(work.nodes.len() - planes.len(), "worker node"),
-            work.describe_endpoint()
+            creation.version,
+            count_of(control_plane_hosts.len(), "control-plane node"),
+            count_of(
+                creation.nodes.len() - control_plane_hosts.len(),
+                "worker node"
+            ),
+            creation.describe_endpoint()
         ),
         format!(
             "pods {pods}, services {services}, DNS domain {domain}; these and the endpoint can't be changed later"
         ),
     ];
-    if work.spec.workers.is_empty() {
+    if creation.spec.workers.is_empty() {
         notes
             .push("no host is in the group 'kube_node', so no node takes ordinary pods".to_owned());
     }
-    if let Ok(variables) = work.cx.site.inventory.vars(work.init_node().host()) {
+    if let Ok(variables) = creation.cx.site.inventory.vars(creation.init_node().host()) {
         notes.extend(find_misspelt(&Vec::from_iter(
             variables.keys().map(|name| &**name),
         )));

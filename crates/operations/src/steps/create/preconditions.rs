@@ -46,16 +46,16 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
             "the version is {version}, but a new cluster needs 1.{OLDEST_MINOR} or newer"
         )));
     }
-    if ![1, 3, 5].contains(&spec.planes.len()) {
+    if ![1, 3, 5].contains(&spec.control_plane_hosts.len()) {
         return Err(StepFailure::new(format!(
             "the group 'kube_control_plane' has {} hosts, but a new cluster needs 1, 3 or 5",
-            spec.planes.len()
+            spec.control_plane_hosts.len()
         ))
         .hint("an even number of etcd members tolerates no more failures than one member less"));
     }
-    if BTreeSet::from_iter(members) != BTreeSet::from_iter(&spec.planes) {
+    if BTreeSet::from_iter(members) != BTreeSet::from_iter(&spec.control_plane_hosts) {
         return Err(StepFailure::new("the groups 'etcd' and 'kube_control_plane' differ, but etcd runs on the control-plane nodes of a new cluster")
-            .hint(format!("list exactly these hosts in the group 'etcd': {}", spec.planes.join(", "))));
+            .hint(format!("list exactly these hosts in the group 'etcd': {}", spec.control_plane_hosts.join(", "))));
     }
     if !["systemd", "cgroupfs"].contains(&spec.cgroup_driver.as_str()) {
         return Err(StepFailure::new(
@@ -109,18 +109,18 @@ pub(super) fn check_origin(
 
 /// All problems of all machines at once.
 pub(super) async fn check_machines(
-    work: &CreateContext,
+    creation: &CreateContext,
     states: &[CreationState],
 ) -> Result<(), StepFailure> {
-    if !work.documents.cluster["etcd"]["external"].is_null() {
+    if !creation.documents.cluster["etcd"]["external"].is_null() {
         return Err(StepFailure::new(
             "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
         ));
     }
     let state_of = |node: &PlannedNode| states.iter().find(|state| state.host == node.host());
-    let init = state_of(work.init_node()).filter(|state| state.has_joined());
+    let init = state_of(creation.init_node()).filter(|state| state.has_joined());
     if let Some(begun) = init.and_then(|state| state.stage("joined"))
-        && begun != work.describe_fixed_settings()
+        && begun != creation.describe_fixed_settings()
     {
         return Err(StepFailure::new(format!(
             "the cluster was begun with other settings: {begun}"
@@ -130,25 +130,25 @@ pub(super) async fn check_machines(
             "to discard it instead, run on all its machines: {RESET}"
         )));
     }
-    let ranges = read_ranges(&work.documents.cluster["networking"])?;
+    let ranges = read_ranges(&creation.documents.cluster["networking"])?;
     // A restored cluster keeps its ranges, good or bad.
-    if !work.has_seed() {
+    if !creation.has_seed() {
         check_overlap(&ranges)?;
-        for manifest in read_manifests(&work.spec.network_manifest)? {
+        for manifest in read_manifests(&creation.spec.network_manifest)? {
             check_flannel(&ranges, &manifest)?;
         }
     }
-    let mut open = Vec::from_iter(&work.nodes);
+    let mut open = Vec::from_iter(&creation.nodes);
     open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));
     let found = try_join_all(
         open.into_iter()
-            .map(|node| list_problems(work, node, &ranges)),
+            .map(|node| list_problems(creation, node, &ranges)),
     )
     .await?;
     let mut problems = found.concat();
-    for (index, node) in work.nodes.iter().enumerate() {
+    for (index, node) in creation.nodes.iter().enumerate() {
         let id = state_of(node).map(CreationState::machine_id);
-        for other in &work.nodes[..index] {
+        for other in &creation.nodes[..index] {
             let both = format!("{} and {}", other.host(), node.host());
             if other.registration.address == node.registration.address {
                 problems.push(format!(
@@ -159,25 +159,26 @@ pub(super) async fn check_machines(
             }
         }
     }
-    match problems.is_empty() {
-        true => Ok(()),
-        false => Err(StepFailure {
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(StepFailure {
             message: "the machines can't form a cluster yet".to_owned(),
             hints: problems,
-        }),
+        })
     }
 }
 
 async fn list_problems(
-    work: &CreateContext,
+    creation: &CreateContext,
     node: &PlannedNode,
     ranges: &[(&str, AddressRange<'_>)],
 ) -> Result<Vec<String>, StepFailure> {
     let (own, address) = (&node.registration, &node.registration.address);
-    let accepts_swap = work.documents.kubelet["failSwapOn"] == false;
+    let accepts_swap = creation.documents.kubelet["failSwapOn"] == false;
     let inspection = NewMachineInspection::read_from(&node.remote).await?;
     let mut problems = inspection.problems(&own.name, &[], accepts_swap);
-    let (name, nginx) = match &work.spec.endpoint {
+    let (name, nginx) = match &creation.spec.endpoint {
         ApiEndpoint::External { host, .. } if host.parse::<IpAddr>().is_err() => {
             (host.as_str(), "")
         }
@@ -224,12 +225,12 @@ mod tests {
         let refusal = |spec: &ClusterSpec, members: &[String]| {
             check_layout(spec, members).expect_err("refused").message
         };
-        assert!(refusal(&spec, &spec.planes).contains("1, 3 or 5"));
-        spec.planes.push("cp3".to_owned());
-        assert!(refusal(&spec, &spec.planes[..1]).contains("'etcd'"));
-        assert_eq!(check_layout(&spec, &spec.planes), Ok(()));
+        assert!(refusal(&spec, &spec.control_plane_hosts).contains("1, 3 or 5"));
+        spec.control_plane_hosts.push("cp3".to_owned());
+        assert!(refusal(&spec, &spec.control_plane_hosts[..1]).contains("'etcd'"));
+        assert_eq!(check_layout(&spec, &spec.control_plane_hosts), Ok(()));
         spec.workers.push("w_2".to_owned());
-        assert!(refusal(&spec, &spec.planes).contains("w_2"));
+        assert!(refusal(&spec, &spec.control_plane_hosts).contains("w_2"));
     }
 
     #[test]

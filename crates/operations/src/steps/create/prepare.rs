@@ -51,7 +51,7 @@ pub(crate) async fn prepare_machines(
     // The inventory of a cluster that another tool made may name no endpoint, though the cluster has one.
     let kube = node::open(&cx.site).await?;
     let has_balancers = api_route::cluster_endpoint(&kube).await?.is_none();
-    let work = MachinePreparation {
+    let creation = MachinePreparation {
         cx: cx.clone(),
         spec: spec.clone(),
         hosts: hosts.to_vec(),
@@ -61,17 +61,19 @@ pub(crate) async fn prepare_machines(
         bundles: BundleSupply::find(cx, hosts, BundleVersion::Required(&version.to_string()))
             .await?,
     };
-    work.check_step_file()?;
-    Ok(PlanPart::from_steps(vec![work.into_step()]))
+    creation.check_step_file()?;
+    Ok(PlanPart::from_steps(vec![creation.into_step()]))
 }
 
 /// The inventory is one from which kopsrun creates the cluster, so its nodes have the packages that kopsrun installs.
 pub(crate) fn has_own_packages(site: &ClusterSite) -> bool {
-    groups::planes(site).first().is_some_and(|host| {
-        let variable = |name| (site.variable)(host, name).unwrap_or_default();
-        !variable("kube_network_manifest").is_empty()
-            && ["", "kubeadm"].contains(&variable("provisioner").as_str())
-    })
+    groups::control_plane_hosts(site)
+        .first()
+        .is_some_and(|host| {
+            let variable = |name| (site.variable)(host, name).unwrap_or_default();
+            !variable("kube_network_manifest").is_empty()
+                && ["", "kubeadm"].contains(&variable("provisioner").as_str())
+        })
 }
 
 impl MachinePreparation {
@@ -115,9 +117,10 @@ impl MachinePreparation {
         let ApiEndpoint::LocalBalancer { image } = &self.spec.endpoint else {
             return None;
         };
-        let planes = self.spec.planes.iter();
-        let mut addresses =
-            Vec::from_iter(planes.filter_map(|plane| node::address(&self.cx.site, plane)));
+        let control_plane_hosts = self.spec.control_plane_hosts.iter();
+        let mut addresses = Vec::from_iter(
+            control_plane_hosts.filter_map(|plane| node::address(&self.cx.site, plane)),
+        );
         // The order of the inventory is no reason to prepare a machine again.
         addresses.sort();
         (self.has_balancers && !self.spec.is_plane(host)).then_some((image.as_str(), addresses))

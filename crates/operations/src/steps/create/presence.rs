@@ -24,8 +24,8 @@ pub enum ClusterPresence {
 /// An error where a machine that can't be asked may hold the cluster, or where the machines don't belong together.
 pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFailure> {
     // Where there is a cluster, nobody waits for its workers.
-    let planes = read_hosts(site, &list_planes(site)).await;
-    let reachable: Vec<CreationState> = planes.into_iter().flatten().collect();
+    let control_plane_hosts = read_hosts(site, &list_planes(site)).await;
+    let reachable: Vec<CreationState> = control_plane_hosts.into_iter().flatten().collect();
     match classify(&reachable) {
         Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
         _ => classify(&read_machines(site).await?),
@@ -33,11 +33,11 @@ pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFai
 }
 
 fn list_planes(site: &ClusterSite) -> Vec<String> {
-    let mut planes = groups::planes(site);
+    let mut control_plane_hosts = groups::control_plane_hosts(site);
     let mut members = groups::list_group(site).unwrap_or_default();
-    members.retain(|member| !planes.contains(member));
-    planes.extend(members);
-    planes
+    members.retain(|member| !control_plane_hosts.contains(member));
+    control_plane_hosts.extend(members);
+    control_plane_hosts
 }
 
 /// Of all nodes and etcd members of the inventory.
@@ -56,10 +56,10 @@ async fn read_hosts(
     site: &ClusterSite,
     hosts: &[String],
 ) -> Vec<Result<CreationState, StepFailure>> {
-    let planes = list_planes(site);
+    let control_plane_hosts = list_planes(site);
     let each = hosts.iter().map(async |host| {
         let mut state = CreationState::read(&site.host(host).await?).await?;
-        state.is_plane = planes.contains(host);
+        state.is_plane = control_plane_hosts.contains(host);
         Ok(state)
     });
     join_all(each).await

@@ -45,9 +45,10 @@ pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
     }
     let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_ref());
     let emptydir = volumes.is_some_and(|all| all.iter().any(|v| v.empty_dir.is_some()));
-    match emptydir && !consent.emptydir {
-        true => PodAction::Refuse(PodLoss::EmptyDir),
-        false => PodAction::Evict,
+    if emptydir && !consent.emptydir {
+        PodAction::Refuse(PodLoss::EmptyDir)
+    } else {
+        PodAction::Evict
     }
 }
 

@@ -67,13 +67,13 @@ impl DrainSettings {
         let may_return = |pod: &Pod| {
             classify_pod(pod, consent) == PodAction::Evict && classify_pods::ignores_cordon(pod)
         };
-        let cordoned_at = match pods.iter().any(may_return) {
-            true => kube
-                .node(node)
+        let cordoned_at = if pods.iter().any(may_return) {
+            kube.node(node)
                 .await?
                 .as_ref()
-                .and_then(kopsrun_cluster::kube::cordoned_at),
-            false => None,
+                .and_then(kopsrun_cluster::kube::cordoned_at)
+        } else {
+            None
         };
         for pod in pods {
             let is_new = cordoned_at.is_some()

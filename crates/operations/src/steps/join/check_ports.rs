@@ -43,10 +43,10 @@ impl JoinContext {
             remote.task("_listen", json!({ "ports": ports })),
             &mut writer,
         );
-        let mut planes = groups::planes(&self.cx.site);
-        planes.retain(|plane| *plane != new_node.host);
+        let mut control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
+        control_plane_hosts.retain(|plane| *plane != new_node.host);
         let probes = Vec::from_iter(
-            planes
+            control_plane_hosts
                 .iter()
                 .map(|plane| self.list_closed_ports(new_node, plane, &ports, all)),
         );

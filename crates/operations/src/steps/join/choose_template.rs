@@ -28,13 +28,13 @@ pub(super) async fn choose_template(
     (plane, replaced): (bool, Option<&String>),
     all: &[Node],
 ) -> Result<ChosenTemplate, StepFailure> {
-    let planes = groups::planes(site);
+    let control_plane_hosts = groups::control_plane_hosts(site);
     let inventory = site.inventory.hosts();
     let known = inventory.iter().map(ToString::to_string);
     // A first worker is made as the control plane's kubelets are.
     let (mut alike, others): (Vec<String>, Vec<String>) = known
         .filter(|host| !hosts.contains(host))
-        .partition(|host| planes.contains(host) == plane);
+        .partition(|host| control_plane_hosts.contains(host) == plane);
     // The one that leaves is the last choice: a later run couldn't read it, and would set the new node up again after another.
     let groups_of = |host: &str| {
         BTreeSet::from_iter(
@@ -52,7 +52,8 @@ pub(super) async fn choose_template(
     let choose = |read: &[(TemplateNode, Node)]| {
         let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
         // They are read kind by kind.
-        let is_plane = |(peer, _): &(TemplateNode, Node)| planes.contains(&peer.remote.name);
+        let is_plane =
+            |(peer, _): &(TemplateNode, Node)| control_plane_hosts.contains(&peer.remote.name);
         let alike = read
             .iter()
             .take_while(|one| is_plane(one) == is_plane(&read[0]));
@@ -109,7 +110,7 @@ pub(super) async fn choose_template(
         }
     }
     if let Some(choice) = choose(&read) {
-        let notes = describe_comparison(&choice, &read, &planes);
+        let notes = describe_comparison(&choice, &read, &control_plane_hosts);
         let witness = choice
             .settings
             .map(|(index, _)| read[index].0.remote.name.clone());
@@ -164,7 +165,7 @@ pub(super) fn has_packages(site: &ClusterSite, host: &str) -> bool {
 fn describe_comparison(
     choice: &TemplateChoice,
     read: &[(TemplateNode, Node)],
-    planes: &[String],
+    control_plane_hosts: &[String],
 ) -> Vec<String> {
     let name_of = |index: usize| &read[index].0.remote.name;
     let name = name_of(choice.index);
@@ -207,7 +208,7 @@ fn describe_comparison(
             .settings
             .as_ref()
             .is_some_and(|(witness, _)| *witness != index)
-            && planes.contains(host) == planes.contains(name)
+            && control_plane_hosts.contains(host) == control_plane_hosts.contains(name)
         {
             let found = diff::list_differences(other, &read[choice.index].0);
             notes.extend((!found.is_empty()).then(|| {

@@ -27,14 +27,15 @@ pub(super) async fn set_endpoint(
     peer: &mut TemplateNode,
 ) -> Result<(), StepFailure> {
     let site = &cx.site;
-    let planes = groups::planes(site);
+    let control_plane_hosts = groups::control_plane_hosts(site);
     if let Some(before) =
-        before.filter(|old| planes.contains(&old.node) && old.node != peer.remote.name)
+        before.filter(|old| control_plane_hosts.contains(&old.node) && old.node != peer.remote.name)
     {
         let stays = hosts.contains(&before.node);
-        let former = match stays {
-            true => before.former_addresses(cx).await,
-            false => BTreeSet::new(),
+        let former = if stays {
+            before.former_addresses(cx).await
+        } else {
+            BTreeSet::new()
         };
         let leaving = LeavingPlane {
             host: &before.node,
@@ -46,7 +47,7 @@ pub(super) async fn set_endpoint(
     }
     // The kubelet of a control-plane node asks its own API server; a worker asks where the cluster says.
     if !plane
-        && planes.contains(&peer.remote.name)
+        && control_plane_hosts.contains(&peer.remote.name)
         && let Some(endpoint) = api_route::cluster_endpoint(kube).await?
         && let Some(own) = kubeconfig::value(&peer.kubeconfig, "server")
     {

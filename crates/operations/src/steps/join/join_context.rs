@@ -69,7 +69,7 @@ impl JoinContext {
 
     /// Not so for the first worker, whose template is a control-plane node.
     pub(super) fn has_same_role(&self) -> bool {
-        groups::planes(&self.cx.site).contains(&self.peer.remote.name) == self.plane
+        groups::control_plane_hosts(&self.cx.site).contains(&self.peer.remote.name) == self.plane
     }
 
     pub(super) fn is_kubesprays(&self) -> bool {
@@ -137,9 +137,10 @@ impl JoinContext {
         let text = self.adoption(new_node).settings(&self.peer.kubeconfig);
         // An API server whose etcd this kubelet will run isn't there yet.
         let has_own = self.plane && !self.peer.etcd_pod;
-        let text = match has_own {
-            true => text.as_str(),
-            false => kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.who.address),
+        let text = if has_own {
+            text.as_str()
+        } else {
+            kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.who.address)
         };
         let read = |path: &str| {
             let file = self.peer.files.get(path)?;
@@ -152,7 +153,7 @@ impl JoinContext {
             ))
         })?;
         // On a worker that is its balancer, on a control plane its own API server.
-        let of_plane = groups::planes(&self.cx.site).contains(&self.peer.remote.name);
+        let of_plane = groups::control_plane_hosts(&self.cx.site).contains(&self.peer.remote.name);
         if of_plane && !has_own && is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
@@ -161,9 +162,9 @@ impl JoinContext {
 
     /// The address of a control plane.
     pub(super) fn any_server(&self) -> Result<String, StepFailure> {
-        let planes = groups::planes(&self.cx.site);
+        let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
         let live = self.kube.host();
-        let plane = live.as_ref().or(planes.first());
+        let plane = live.as_ref().or(control_plane_hosts.first());
         let address = plane.and_then(|host| node::address(&self.cx.site, host));
         let address = address.ok_or_else(|| {
             StepFailure::new("the IP address of the control-plane node is unknown")

@@ -43,10 +43,11 @@ const CHOICES: &str = "use kubeadm, binaries, kubespray, or the absolute path of
 
 /// Whether the host of an etcd member runs a kubelet too. etcd may have hosts of its own, and a control plane may do without kubelets.
 pub(crate) fn is_meant_as_node(site: &ClusterSite, all: &[Node], host: &str) -> bool {
-    let planes = groups::planes(site);
+    let control_plane_hosts = groups::control_plane_hosts(site);
     let is_node = |other: &String| other != host && node::find(site, all, other).is_some();
     !all.is_empty() && groups::workers(site).iter().any(|worker| worker == host)
-        || planes.iter().any(|plane| plane == host) && planes.iter().any(is_node)
+        || control_plane_hosts.iter().any(|plane| plane == host)
+            && control_plane_hosts.iter().any(is_node)
 }
 
 /// The hosts that become nodes.
@@ -76,7 +77,7 @@ pub(crate) async fn build_steps(
         );
     }
     let replaced = before.map(|before| &before.node);
-    let plane = plan::joins_control_plane(hosts, replaced, &groups::planes(&cx.site))?;
+    let plane = plan::joins_control_plane(hosts, replaced, &groups::control_plane_hosts(&cx.site))?;
     let choose_template::ChosenTemplate {
         template: mut peer,
         node: peer_node,
@@ -132,7 +133,7 @@ pub(crate) async fn build_steps(
     let wanted = BundleVersion::Preferred(&version);
     let bundles = BundleSupply::find(cx, &inspected, wanted).await?;
     let mut notes = [vec![how], compared, bundles.notes()].concat();
-    let mut work = JoinContext {
+    let mut node_join = JoinContext {
         witness,
         cx: cx.clone(),
         kube: kube.clone(),
@@ -146,11 +147,11 @@ pub(crate) async fn build_steps(
         bringing: tokio::sync::Mutex::default(),
         patience: request.patience.0,
     };
-    work.check_step_file()?;
-    notes.extend(Box::pin(work.plan_machines(before, all)).await?);
-    let work = Arc::new(work);
-    let mut parts = steps::parts(&work, hosts, notes);
-    if work.is_kubesprays() {
+    node_join.check_step_file()?;
+    notes.extend(Box::pin(node_join.plan_machines(before, all)).await?);
+    let node_join = Arc::new(node_join);
+    let mut parts = steps::parts(&node_join, hosts, notes);
+    if node_join.is_kubesprays() {
         // With a new address, it is a new host to kubespray.
         let replaced = match before {
             Some(old) if old.former_addresses(cx).await.is_empty() => replaced,
@@ -158,10 +159,10 @@ pub(crate) async fn build_steps(
         };
         parts.prepare = parts
             .prepare
-            .ends_with(work.plan_for_kubespray(hosts, replaced, all).await?);
+            .ends_with(node_join.plan_for_kubespray(hosts, replaced, all).await?);
     }
     if has_own_packages(&cx.site) && !request.is_unconfirmed {
-        let packages = install_packages::plan_part(cx, hosts, &work.version).await?;
+        let packages = install_packages::plan_part(cx, hosts, &node_join.version).await?;
         parts.prepare = packages.followed_by(parts.prepare);
     }
     Ok(parts)

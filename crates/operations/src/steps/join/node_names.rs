@@ -115,12 +115,13 @@ pub(super) async fn check_hostname(
         peer.remote.script(HOSTNAME)
     )?;
     let name = &new_node.who.name;
-    match of_peer == peer.who.name && own != *name {
-        true => Err(StepFailure::new(format!(
+    if of_peer == peer.who.name && own != *name {
+        Err(StepFailure::new(format!(
             "its kubelet would register under the hostname {own:?} instead of {name}"
         ))
-        .hint(format!("on the machine: hostnamectl set-hostname {name}"))),
-        false => Ok(()),
+        .hint(format!("on the machine: hostnamectl set-hostname {name}")))
+    } else {
+        Ok(())
     }
 }
 
@@ -137,12 +138,13 @@ async fn hostname(
             .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
     let is_taken = all.iter().any(|node| node::name(node) == name)
         || name != machine.name && site.inventory.has_host(&name);
-    match is_plain && !is_taken {
-        true => Ok(name),
-        false => Err(StepFailure::new(format!(
-            "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
-        ))
-        .hint("on the machine: hostnamectl set-hostname NAME")),
+    if is_plain && !is_taken {
+        Ok(name)
+    } else {
+        Err(StepFailure::new(format!(
+        "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
+    ))
+    .hint("on the machine: hostnamectl set-hostname NAME"))
     }
 }
 
@@ -157,7 +159,7 @@ mod tests {
             { "type": "InternalIP", "address": "10.0.0.4" },
         ] } }))
         .expect("a node");
-        let peer = read_node_names(&node);
+        let peer = crate::facts::node::rewrite_settings::read_node_names(&node);
         assert_eq!(peer.address, "10.0.0.4");
         assert!(check_network(&peer, Some("10.0.0.4".to_owned())).is_ok());
         assert!(check_network(&peer, Some("1.1.1.4".to_owned())).is_err());

@@ -38,18 +38,19 @@ pub(super) struct MachineFacts {
 pub(super) fn joins_control_plane(
     hosts: &[String],
     replaced: Option<&String>,
-    planes: &[String],
+    control_plane_hosts: &[String],
 ) -> Result<bool, StepFailure> {
     let plane = hosts
         .iter()
         .chain(replaced)
-        .any(|host| planes.contains(host));
-    match plane && hosts.len() > 1 {
-        true => Err(StepFailure::new(
+        .any(|host| control_plane_hosts.contains(host));
+    if plane && hosts.len() > 1 {
+        Err(StepFailure::new(
             "control-plane nodes must be added one at a time, and not together with worker nodes",
         )
-        .hint("add one host, wait until it is Ready, then add the next")),
-        false => Ok(plane),
+        .hint("add one host, wait until it is Ready, then add the next"))
+    } else {
+        Ok(plane)
     }
 }
 
@@ -62,11 +63,12 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
     for (host, machine) in &facts.machines {
         let checked = machine.as_ref().map_err(Clone::clone).and_then(|machine| {
             check_machine(machine, facts)?;
-            match names.insert(&machine.name) {
-                true => Ok(()),
-                false => Err(StepFailure::new(
+            if names.insert(&machine.name) {
+                Ok(())
+            } else {
+                Err(StepFailure::new(
                     "another new machine has the same hostname",
-                )),
+                ))
             }
         });
         unfit.extend(
@@ -177,8 +179,10 @@ mod tests {
     #[test]
     fn a_control_plane_node_comes_alone() {
         let [cp, a, b] = ["cp", "a", "b"].map(str::to_owned);
-        let planes = [cp.clone()];
-        let joins = |hosts: &[String], replaced| joins_control_plane(hosts, replaced, &planes).ok();
+        let control_plane_hosts = [cp.clone()];
+        let joins = |hosts: &[String], replaced| {
+            joins_control_plane(hosts, replaced, &control_plane_hosts).ok()
+        };
         assert_eq!(joins(&[a.clone(), b], None), Some(false));
         assert_eq!(joins(std::slice::from_ref(&a), Some(&cp)), Some(true));
         assert_eq!(joins(&[a, cp.clone()], None), None);

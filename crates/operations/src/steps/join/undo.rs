@@ -13,12 +13,9 @@ impl JoinContext {
             let host = &new_node.host;
             let is_member = crate::engine::groups::is_member(&self.cx.site, host);
             // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
-            told.push(match (is_member || self.plane) && self.peer.etcd_pod {
-                true => format!(
-                    "the kubelet on {host} keeps running for its etcd member (kopsrun remove-node {host} removes both)"
-                ),
-                false => self.leave(new_node, is_member).await?,
-            });
+            told.push(if (is_member || self.plane) && self.peer.etcd_pod { format!(
+                "the kubelet on {host} keeps running for its etcd member (kopsrun remove-node {host} removes both)"
+            ) } else { self.leave(new_node, is_member).await? });
         }
         Ok(told.join("; "))
     }
@@ -58,11 +55,10 @@ impl JoinContext {
         if node.is_some() {
             self.kube.delete_node(name).await?;
         }
-        let member = match is_member {
-            true => {
-                format!("; its etcd member keeps running (kopsrun remove-node {host} removes it)")
-            }
-            false => String::new(),
+        let member = if is_member {
+            format!("; its etcd member keeps running (kopsrun remove-node {host} removes it)")
+        } else {
+            String::new()
         };
         Ok(format!(
             "{name} was removed again; its settings stay on the machine{member}"

@@ -23,7 +23,11 @@ impl JoinContext {
         replaced: Option<&String>,
         all: &[Node],
     ) -> Result<Option<SharedStep>, StepFailure> {
-        let (site, host, planes) = (&self.cx.site, &hosts[0], groups::planes(&self.cx.site));
+        let (site, host, control_plane_hosts) = (
+            &self.cx.site,
+            &hosts[0],
+            groups::control_plane_hosts(&self.cx.site),
+        );
         let refuse =
             |why: String, hint: String| Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD));
         if self.plane && self.peer.etcd_pod {
@@ -42,7 +46,7 @@ impl JoinContext {
             );
         }
         let (group, members) = if self.plane {
-            (groups::PLANES[0], planes.clone())
+            (groups::PLANES[0], control_plane_hosts.clone())
         } else {
             (groups::WORKERS[0], groups::workers(site))
         };
@@ -68,7 +72,10 @@ impl JoinContext {
                 format!("remove it first, also from the inventory: kopsrun remove-node {silent}"),
             );
         }
-        for group in [planes, groups::list_group(site).unwrap_or_default()] {
+        for group in [
+            control_plane_hosts,
+            groups::list_group(site).unwrap_or_default(),
+        ] {
             if let Some(first) = group
                 .iter()
                 .find(|other| !hosts.contains(other))

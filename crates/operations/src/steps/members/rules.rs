@@ -145,9 +145,10 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
         .hint("to move a member without lowering the failure tolerance: kopsrun replace-node NODE --with OTHER"));
     }
     may_remove(voters, !seen.healthy()).map_err(|why| StepFailure::new(why.to_string()))?;
-    let change = match seen.healthy() {
-        true => MembershipChange::RemoveHealthy,
-        false => MembershipChange::RemoveDead,
+    let change = if seen.healthy() {
+        MembershipChange::RemoveHealthy
+    } else {
+        MembershipChange::RemoveDead
     };
     let mut plan = Vec::new();
     if view.leader == Some(seen.member.id) {

@@ -40,7 +40,7 @@ const ELECTION: Duration = Duration::from_secs(15);
 pub(super) struct ClusterAccess {
     /// The host whose member is added or replaced, and the host that gets the new member.
     node: String,
-    home: String,
+    target: String,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     /// Hosts that couldn't be entered.
@@ -54,7 +54,7 @@ pub(super) struct ClusterAccess {
 /// Connect to all hosts of the group and to the new machine.
 pub(super) async fn connect(
     cx: &RunContext,
-    (node, home): (&str, &str),
+    (node, target): (&str, &str),
     consent: &KeyConsent,
 ) -> Result<ClusterAccess, StepFailure> {
     let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
@@ -64,7 +64,7 @@ pub(super) async fn connect(
         ))
         .hint("list the etcd hosts in this group, as in a kubespray inventory"));
     }
-    for name in [node, home] {
+    for name in [node, target] {
         if !cx.site.inventory.has_host(name) {
             let known: Vec<&str> = group.iter().map(AsRef::as_ref).collect();
             return Err(StepFailure::new(format!("{name} is not in the inventory"))
@@ -78,31 +78,31 @@ pub(super) async fn connect(
     let names: BTreeSet<&str> = group.iter().map(AsRef::as_ref).chain([node]).collect();
     let (mut remotes, mut closed) = (BTreeMap::new(), BTreeMap::<_, StepFailure>::new());
     // Side by side: a host that is down costs its timeout once.
-    let others = names.iter().filter(|name| **name != home);
+    let others = names.iter().filter(|name| **name != target);
     let others = join_all(others.map(async |name| ((*name).to_owned(), cx.site.host(name).await)));
-    let (entered, others) = join(host_key::enter(cx, home, consent), others).await;
+    let (entered, others) = join(host_key::enter(cx, target, consent), others).await;
     let (entered, new_key) = entered?;
-    for (name, result) in others.into_iter().chain([(home.to_owned(), entered)]) {
+    for (name, result) in others.into_iter().chain([(target.to_owned(), entered)]) {
         match result {
             Ok(remote) => drop(remotes.insert(name, remote)),
             Err(why) => drop(closed.insert(name, why.into())),
         }
     }
-    ClusterAccess::open(&cx.site, (node, home), remotes, closed, new_key).await
+    ClusterAccess::open(&cx.site, (node, target), remotes, closed, new_key).await
 }
 
 /// Returns when a majority answers. An election is waited for: the death of the leader, which may be why we were called,
 /// is followed by one.
-pub(super) async fn majority(cx: &RunContext, ground: &ClusterAccess) -> Result<(), StepFailure> {
+pub(super) async fn majority(cx: &RunContext, access: &ClusterAccess) -> Result<(), StepFailure> {
     let mut wait = cx.wait().begin("etcd to elect a leader");
     loop {
-        let view = ground.etcd.cluster_view().await?;
+        let view = access.etcd.cluster_view().await?;
         if !view.stale {
             return Ok(());
         }
         if !view.quorum_is_running() || wait.elapsed() > ELECTION {
             let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
-            return Err(quorum_lost(&view, &ground.hosts(&cx.site, &members)));
+            return Err(quorum_lost(&view, &access.hosts(&cx.site, &members)));
         }
         wait.pause(Duration::from_millis(250), "").await?;
     }
@@ -127,7 +127,7 @@ async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
 impl ClusterAccess {
     async fn open(
         site: &ClusterSite,
-        (node, home): (&str, &str),
+        (node, target): (&str, &str),
         remotes: BTreeMap<String, RemoteHost>,
         closed: BTreeMap<String, StepFailure>,
         new_key: Option<UnconfirmedKey>,
@@ -135,14 +135,14 @@ impl ClusterAccess {
         let etcd = status::open_through(&Vec::from_iter(remotes.values().cloned()))
             .await
             .map_err(|error| StepFailure::from_etcd(error, &Vec::from_iter(closed.clone())))?;
-        let own = etcd.gates().find(|gate| gate.host_access.host() == home);
-        let has_moved = match own.zip(remotes.get(home)) {
+        let own = etcd.gates().find(|gate| gate.host_access.host() == target);
+        let has_moved = match own.zip(remotes.get(target)) {
             Some((gate, remote)) => stored_data::has_moved(site, remote, &gate.settings).await,
             None => false,
         };
         Ok(Self {
             node: node.to_owned(),
-            home: home.to_owned(),
+            target: target.to_owned(),
             has_moved,
             etcd: Arc::new(etcd),
             remotes,
@@ -158,7 +158,7 @@ impl ClusterAccess {
         let (closed, key) = (self.closed.clone(), self.new_key.clone());
         Self::open(
             site,
-            (&self.node, &self.home),
+            (&self.node, &self.target),
             remotes.collect(),
             closed,
             key,
@@ -170,7 +170,7 @@ impl ClusterAccess {
     pub(super) fn count_other_hosts(&self) -> usize {
         let hosts = self.etcd.gates().map(|gate| gate.host_access.host());
         hosts
-            .filter(|host| *host != self.node && *host != self.home)
+            .filter(|host| *host != self.node && *host != self.target)
             .count()
     }
 
@@ -208,7 +208,7 @@ impl ClusterAccess {
         service.check_copy(&host)?;
         let look = inspect_machine::inspect_machine(&remote, &service).await?;
         let [old, new] =
-            [&host, &self.home].map(|host| member_urls::inventory_addresses(site, host));
+            [&host, &self.target].map(|host| member_urls::inventory_addresses(site, host));
         Ok(TemplateMember {
             host,
             remote,
@@ -231,7 +231,7 @@ impl ClusterAccess {
         members: &[EtcdMember],
     ) -> Result<MemberHost, StepFailure> {
         let own = self.etcd.gates().find(|g| g.host_access.host() == host);
-        if let Some(gate) = own.filter(|_| !(self.has_moved && host == self.home)) {
+        if let Some(gate) = own.filter(|_| !(self.has_moved && host == self.target)) {
             let s = &gate.settings;
             if let (Some(name), Some(peer), Some(client)) =
                 (s.name(), s.peer_urls().first(), s.client_urls().first())
@@ -290,8 +290,8 @@ impl ClusterAccess {
         if self.new_key.is_some() {
             return Ok(MachineState::NewKey);
         }
-        let Some(remote) = self.remotes.get(&self.home) else {
-            let why = self.closed.get(&self.home).cloned();
+        let Some(remote) = self.remotes.get(&self.target) else {
+            let why = self.closed.get(&self.target).cloned();
             return Ok(MachineState::Unreachable(
                 why.unwrap_or_else(|| StepFailure::new("not connected")),
             ));
@@ -302,7 +302,7 @@ impl ClusterAccess {
             Err(why) => return Ok(MachineState::Unreachable(why)),
         };
         if let Some(own) = &look.member {
-            check_own_etcd(&self.home, own, template_member)?;
+            check_own_etcd(&self.target, own, template_member)?;
         }
         // Where Kubernetes is there, the machine becomes a node of it first. Docker comes as a package.
         let gets_runtime = look.has_runtime
@@ -314,7 +314,7 @@ impl ClusterAccess {
         Ok(if gets_runtime {
             look.machine()
         } else {
-            MachineState::Unreachable(service.refuse_missing_runtime(&self.home))
+            MachineState::Unreachable(service.refuse_missing_runtime(&self.target))
         })
     }
 
@@ -322,7 +322,7 @@ impl ClusterAccess {
     async fn certificates(
         &self,
         site: &ClusterSite,
-        home: &MemberHost,
+        target: &MemberHost,
         template_member: &TemplateMember,
         was_begun: bool,
     ) -> Result<(CertificateSource, Option<BackupSet>), StepFailure> {
@@ -342,17 +342,17 @@ impl ClusterAccess {
                 ))
             })?;
         let gate = MemberAddresses {
-            settings: issue_certificates::new_member_settings(template_member, home),
+            settings: issue_certificates::new_member_settings(template_member, target),
             live: LiveAuthorities::read(&template_member.remote, &template_member.settings).await?,
         };
         let mut there = None;
-        if let Some(remote) = self.remotes.get(&home.host) {
+        if let Some(remote) = self.remotes.get(&target.host) {
             match gate.find_problem(remote).await? {
                 None => return Ok((CertificateSource::OnMachine, None)),
                 why => there = why,
             }
         }
-        let why = match from_backup(site, &home.host).await {
+        let why = match from_backup(site, &target.host).await {
             Ok((set, archived)) => match gate.find_problem(&archived).await? {
                 None => {
                     return Ok((
@@ -368,9 +368,9 @@ impl ClusterAccess {
         };
         // Certificates that don't fit count as none: those of a backup, of the machine's old address (which an earlier run may have
         // found), and outdated ones of this cluster. Those of another CA are not ours to overwrite.
-        let issued = issue_certificates::issue(site, template_member, home).await;
+        let issued = issue_certificates::issue(site, template_member, target).await;
         if let Ok((files, names)) = &issued {
-            let may_write = match there.as_ref().zip(self.remotes.get(&home.host)) {
+            let may_write = match there.as_ref().zip(self.remotes.get(&target.host)) {
                 Some((wrong, remote)) if !(self.has_moved || was_begun || wrong.absent) => {
                     let own_ca = information(remote, ca_path).await?;
                     let written = credentials::missing_files(files, remote, names).await?;
@@ -385,7 +385,12 @@ impl ClusterAccess {
             }
         }
         Ok((
-            CertificateSource::Missing(missing_certificates(&home.host, why, there, issued.err())),
+            CertificateSource::Missing(missing_certificates(
+                &target.host,
+                why,
+                there,
+                issued.err(),
+            )),
             None,
         ))
     }
@@ -525,17 +530,17 @@ fn missing_certificates(
 /// All facts, with what the steps need besides.
 pub(super) async fn facts(
     cx: &RunContext,
-    ground: &ClusterAccess,
+    access: &ClusterAccess,
 ) -> Result<(MembershipFacts, TemplateMember, Option<BackupSet>), StepFailure> {
-    let (view, term_stable) = view(&ground.etcd).await?;
+    let (view, term_stable) = view(&access.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
-    let node = ground.place(&cx.site, &ground.node, &members)?;
+    let node = access.place(&cx.site, &access.node, &members)?;
     let earlier = cx.find_intent(
         &intents::NODE_JOINS,
         super::intent_file(&cx.site),
-        |intent: &MembershipIntent| intent.node == ground.node,
+        |intent: &MembershipIntent| intent.node == access.node,
     );
-    if !is_member(&cx.site, &ground.node) && earlier.is_none() && node.find(&members).is_none() {
+    if !is_member(&cx.site, &access.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
             "{} is not an etcd member and is not in the group 'etcd'",
             node.host
@@ -546,35 +551,35 @@ pub(super) async fn facts(
         ))
         .hint("then join the new machine in the same way as the old one (kubespray: scale.yml)"));
     }
-    let home = ground.place(&cx.site, &ground.home, &members)?;
+    let target = access.place(&cx.site, &access.target, &members)?;
     let (mut tried, was_begun) = (
-        vec![node.host.clone(), home.host.clone()],
+        vec![node.host.clone(), target.host.clone()],
         earlier.is_some(),
     );
-    let mut template_member = ground.template_member(&cx.site, &view, &tried).await?;
-    let (mut certificates, mut set) = ground
-        .certificates(&cx.site, &home, &template_member, was_begun)
+    let mut template_member = access.template_member(&cx.site, &view, &tried).await?;
+    let (mut certificates, mut set) = access
+        .certificates(&cx.site, &target, &template_member, was_begun)
         .await?;
     // Any one of the members may be the only one with the CA's key.
     tried.push(template_member.host.clone());
     while matches!(certificates, CertificateSource::Missing(_))
-        && let Ok(other) = ground.template_member(&cx.site, &view, &tried).await
+        && let Ok(other) = access.template_member(&cx.site, &view, &tried).await
     {
         tried.push(other.host.clone());
-        let found = ground
-            .certificates(&cx.site, &home, &other, was_begun)
+        let found = access
+            .certificates(&cx.site, &target, &other, was_begun)
             .await;
         if let Ok(found @ (CertificateSource::New(_), _)) = found {
             ((certificates, set), template_member) = (found, other);
         }
     }
-    let machine = ground.machine(&cx.site, &template_member).await?;
-    let hosts = ground.hosts(&cx.site, &members);
+    let machine = access.machine(&cx.site, &template_member).await?;
+    let hosts = access.hosts(&cx.site, &members);
     let facts = MembershipFacts {
         unit: (!template_member.service.pod).then(|| template_member.service.unit().to_owned()),
         earlier,
         node,
-        home,
+        target,
         view,
         hosts,
         term_stable,

@@ -13,25 +13,25 @@ pub(super) async fn plan(
     main: &ClusterAccess,
 ) -> Result<Option<PlannedMember>, StepFailure> {
     let cx = &cx.with_site(events::select_site(&cx.site));
-    let ground = main.open_events(&cx.site).await?;
-    collect_facts::majority(cx, &ground).await?;
-    let (facts, template_member, set) = collect_facts::facts(cx, &ground).await?;
+    let access = main.open_events(&cx.site).await?;
+    collect_facts::majority(cx, &access).await?;
+    let (facts, template_member, set) = collect_facts::facts(cx, &access).await?;
     let members = facts.view.members.iter().map(|seen| &seen.member);
     let is_wanted = facts.node.find(members).is_some()
         || facts.earlier.is_some()
-        || ground.count_other_hosts() >= main.count_other_hosts();
+        || access.count_other_hosts() >= main.count_other_hosts();
     let is_healthy = options.with.is_none() && has_healthy_member(&facts);
     if !is_wanted || is_healthy && facts.earlier.is_none() {
         return Ok(None);
     }
-    let mut overrides = choose_overrides(options, &facts, &ground);
+    let mut overrides = choose_overrides(options, &facts, &access);
     // An interrupted run has brought it this far, and the API servers may not know it yet.
     overrides.adds |= is_healthy;
-    status::require_no_split(&ground.etcd).await?;
+    status::require_no_split(&access.etcd).await?;
     Ok(Some(PlannedMember {
         plan: plan::plan(&facts, overrides)?,
         cx: cx.clone(),
-        ground,
+        access,
         facts,
         template_member,
         set,

@@ -12,12 +12,12 @@ pub struct MembershipFacts {
     /// The node whose member is replaced.
     pub node: MemberHost,
     /// Where the new member will live: the same node, or the one of `--with`.
-    pub home: MemberHost,
+    pub target: MemberHost,
     pub view: ClusterView,
     pub hosts: HostsByMember,
     /// Two looks at the cluster, a moment apart, saw the same raft term.
     pub term_stable: bool,
-    /// The machine of `home`.
+    /// The machine of `target`.
     pub machine: MachineState,
     pub certificates: CertificateSource,
     /// What an interrupted run on the same node had set out to do.
@@ -93,7 +93,7 @@ pub enum CertificateSource {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipIntent {
     pub node: String,
-    pub home: String,
+    pub target: String,
     /// Id of the member that was to go, in hexadecimal; none when it was gone already.
     pub old: Option<String>,
     pub branch: MembershipOrder,

@@ -18,10 +18,10 @@ use std::net::IpAddr;
 /// The settings that the new member gets. They decide which files it needs, and which names its certificates carry.
 pub(super) fn new_member_settings(
     template_member: &TemplateMember,
-    home: &MemberHost,
+    target: &MemberHost,
 ) -> EtcdSettings {
     let mut settings = template_member.settings.clone();
-    let values = template_member.environment_for(home, "").into_iter();
+    let values = template_member.environment_for(target, "").into_iter();
     let values = values.map(|(name, value)| (name.trim_start_matches("ETCD_").to_owned(), value));
     settings.values = values.collect();
     settings
@@ -81,7 +81,7 @@ fn substitution(site: &ClusterSite, [from, to]: [(&str, &EtcdSettings); 2]) -> H
 pub(super) async fn issue(
     site: &ClusterSite,
     template_member: &TemplateMember,
-    home: &MemberHost,
+    target: &MemberHost,
 ) -> Result<(Vec<NodeFile>, HostSubstitution), StepFailure> {
     let TemplateMember {
         host,
@@ -89,8 +89,8 @@ pub(super) async fn issue(
         settings,
         ..
     } = template_member;
-    let wanted = new_member_settings(template_member, home);
-    let adoption = substitution(site, [(host, settings), (&home.host, &wanted)]);
+    let wanted = new_member_settings(template_member, target);
+    let adoption = substitution(site, [(host, settings), (&target.host, &wanted)]);
     let directories = usual_directories(settings);
     let directories = Vec::from_iter(directories.iter().map(String::as_str));
     let named = EtcdFiles::read_for(remote, std::slice::from_ref(settings)).await?;
@@ -101,7 +101,7 @@ pub(super) async fn issue(
     let hosts = site.inventory.hosts();
     let others = hosts.iter().map(ToString::to_string);
     let others: Vec<String> = others
-        .filter(|host| *host != template_member.host && *host != home.host)
+        .filter(|host| *host != template_member.host && *host != target.host)
         .collect();
     let required = etcd_member_certs::required_names(&wanted);
     let shares = files_to_copy(&files, &adoption, &others, &required).map_err(StepFailure::new)?;

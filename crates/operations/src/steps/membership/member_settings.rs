@@ -8,23 +8,23 @@ use indexmap::IndexMap;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 
-/// `ETCD_…` settings for `home`, made from those of the member at `template_member`.
+/// `ETCD_…` settings for `target`, made from those of the member at `template_member`.
 ///
 /// Timings, quota and the like have to be the same on all members, so they are taken over; names, URLs and paths of
 /// certificates become those of the new member.
 pub fn environment(
     template_member: &EtcdSettings,
     (template_host, address_pairs): (&str, &[(String, String)]),
-    home: &MemberHost,
+    target: &MemberHost,
     initial_cluster: &str,
 ) -> IndexMap<String, String> {
-    let pairs = host_pairs(template_member, home, address_pairs);
+    let pairs = host_pairs(template_member, target, address_pairs);
     let mut made: IndexMap<String, String> = template_member
         .values
         .iter()
         .map(|(name, value)| {
             let value = match name.as_str() {
-                "NAME" => home.member.clone(),
+                "NAME" => target.member.clone(),
                 "INITIAL_CLUSTER" => initial_cluster.to_owned(),
                 "INITIAL_CLUSTER_STATE" => "existing".to_owned(),
                 name if name.ends_with("_URLS") => {
@@ -34,36 +34,36 @@ pub fn environment(
                     };
                     value.split(',').map(moved).collect::<Vec<_>>().join(",")
                 }
-                name if name.ends_with("_FILE") => certificate(value, template_host, &home.host),
+                name if name.ends_with("_FILE") => certificate(value, template_host, &target.host),
                 _ => value.clone(),
             };
             (format!("ETCD_{name}"), value)
         })
         .collect();
     // Set even where the donor relied on defaults.
-    made.insert("ETCD_NAME".into(), home.member.clone());
+    made.insert("ETCD_NAME".into(), target.member.clone());
     made.insert("ETCD_INITIAL_CLUSTER".into(), initial_cluster.to_owned());
     made.insert("ETCD_INITIAL_CLUSTER_STATE".into(), "existing".into());
     made.insert(
         "ETCD_INITIAL_ADVERTISE_PEER_URLS".into(),
-        home.peer_url.clone(),
+        target.peer_url.clone(),
     );
     let advertised = made.entry("ETCD_ADVERTISE_CLIENT_URLS".into()).or_default();
-    if !advertised.split(',').any(|url| url == home.client_url) {
-        advertised.clone_from(&home.client_url);
+    if !advertised.split(',').any(|url| url == target.client_url) {
+        advertised.clone_from(&target.client_url);
     }
     made
 }
 
-/// Names and addresses of the template member's host, each with that of `home`: those in the members' URLs, then the inventory's.
+/// Names and addresses of the template member's host, each with that of `target`: those in the members' URLs, then the inventory's.
 pub fn host_pairs(
     template_member: &EtcdSettings,
-    home: &MemberHost,
+    target: &MemberHost,
     of_inventory: &[(String, String)],
 ) -> Vec<(String, String)> {
     let of_urls = [
-        (template_member.peer_urls(), &home.peer_url),
-        (template_member.client_urls(), &home.client_url),
+        (template_member.peer_urls(), &target.peer_url),
+        (template_member.client_urls(), &target.client_url),
     ];
     let of_urls = of_urls
         .iter()
@@ -102,12 +102,12 @@ pub fn rewrite_file(
 /// `name=url` of every member that stays, and of the new one.
 pub fn initial_cluster<'a>(
     staying: impl Iterator<Item = &'a EtcdMember>,
-    home: &MemberHost,
+    target: &MemberHost,
 ) -> String {
     let mut pairs: Vec<String> = staying
-        .filter(|m| m.has_started() && !m.peer_urls.contains(&home.peer_url))
+        .filter(|m| m.has_started() && !m.peer_urls.contains(&target.peer_url))
         .flat_map(|m| m.peer_urls.iter().map(|u| format!("{}={u}", m.name)))
-        .chain([format!("{}={}", home.member, home.peer_url)])
+        .chain([format!("{}={}", target.member, target.peer_url)])
         .collect();
     pairs.sort();
     pairs.join(",")
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    fn home() -> MemberHost {
+    fn target() -> MemberHost {
         MemberHost {
             host: "node3".into(),
             member: "etcd3".into(),
@@ -175,7 +175,7 @@ mod tests {
         let made = environment(
             &template_member,
             ("node1", &[]),
-            &home(),
+            &target(),
             "etcd1=https://10.0.0.1:2380,etcd3=https://10.0.0.3:2380",
         );
         assert_eq!(made["ETCD_NAME"], "etcd3");
@@ -224,7 +224,7 @@ mod tests {
         };
         let staying = [member("etcd2", 2), member("etcd1", 1), member("", 3)];
         assert_eq!(
-            initial_cluster(staying.iter(), &home()),
+            initial_cluster(staying.iter(), &target()),
             "etcd1=https://10.0.0.1:2380,etcd2=https://10.0.0.2:2380,etcd3=https://10.0.0.3:2380"
         );
     }

@@ -25,16 +25,16 @@ pub(super) struct TemplateMember {
 }
 
 impl TemplateMember {
-    /// `ETCD_…` settings of a member at `home`.
+    /// `ETCD_…` settings of a member at `target`.
     pub(super) fn environment_for(
         &self,
-        home: &MemberHost,
+        target: &MemberHost,
         initial_cluster: &str,
     ) -> IndexMap<String, String> {
         let mut made = member_settings::environment(
             &self.settings,
             (&self.host, &self.address_pairs),
-            home,
+            target,
             initial_cluster,
         );
         for name in self.service.instance.one_start_settings() {
@@ -49,7 +49,7 @@ pub(super) struct MembershipContext {
     pub(super) cx: RunContext,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) node: MemberHost,
-    pub(super) home: MemberHost,
+    pub(super) target: MemberHost,
     pub(super) branch: MembershipOrder,
     /// The member that goes.
     pub(super) old: Option<EtcdMember>,
@@ -71,7 +71,7 @@ impl MembershipContext {
     /// The member that lives at home now, when it isn't the old one.
     pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, StepFailure> {
         let members = self.etcd.members().await?;
-        let found = self.home.find(members.iter()).cloned();
+        let found = self.target.find(members.iter()).cloned();
         Ok(found.filter(|m| Some(m.id) != self.old.as_ref().map(|o| o.id)))
     }
 
@@ -87,8 +87,8 @@ impl MembershipContext {
                 && self.old.as_ref().is_some_and(|o| o.id == m.id)
         };
         let staying = members.iter().filter(|m| !leaves(m));
-        let initial = member_settings::initial_cluster(staying, &self.home);
-        Ok(self.template_member.environment_for(&self.home, &initial))
+        let initial = member_settings::initial_cluster(staying, &self.target);
+        Ok(self.template_member.environment_for(&self.target, &initial))
     }
 
     /// It has no program, or one of another version. An image is its runtime's matter.

@@ -91,15 +91,15 @@ pub(crate) async fn observe(
     options: &MembershipRequest,
 ) -> Result<MemberFindings, OperationStop> {
     let hosts = (options.node.as_str(), options.target_host());
-    let ground = collect_facts::connect(cx, hosts, &options.key_consent).await?;
-    collect_facts::majority(cx, &ground).await?;
-    let mark = cx.lock_etcd(&ground.etcd).await?;
-    let (facts, template_member, set) = collect_facts::facts(cx, &ground).await?;
-    let mut overrides = choose_overrides(options, &facts, &ground);
+    let access = collect_facts::connect(cx, hosts, &options.key_consent).await?;
+    collect_facts::majority(cx, &access).await?;
+    let mark = cx.lock_etcd(&access.etcd).await?;
+    let (facts, template_member, set) = collect_facts::facts(cx, &access).await?;
+    let mut overrides = choose_overrides(options, &facts, &access);
     let machine = (*template_member.service.instance.machine).clone();
     let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Main);
     let for_events = match events::find_member(&instances) {
-        Some(_) => Box::pin(events_member::plan(cx, options, &ground)).await,
+        Some(_) => Box::pin(events_member::plan(cx, options, &access)).await,
         None => Ok(None),
     };
     let (for_events, left_out) = match for_events {
@@ -120,11 +120,11 @@ pub(crate) async fn observe(
             .map(|why| format!("{why}; when that is fixed, run this command again")),
     );
     next.extend(next_steps(options, &facts));
-    crate::facts::etcd::status::require_no_split(&ground.etcd).await?;
+    crate::facts::etcd::status::require_no_split(&access.etcd).await?;
     let planned = plan::plan(&facts, overrides);
     let mut plan = planned.map_err(|why| left_out.iter().fold(why, StepFailure::hint))?;
     plan.notes.extend(left_out);
-    let (peer_url, peer) = (&facts.home.peer_url, &template_member.host);
+    let (peer_url, peer) = (&facts.target.peer_url, &template_member.host);
     if let Some(old) = plan
         .old
         .as_ref()
@@ -140,7 +140,7 @@ pub(crate) async fn observe(
             .iter()
             .map(|text| format!("on {peer}, {text}")),
     );
-    crate::facts::etcd::corruption::require_equal_data(&ground.etcd, &facts.view).await?;
+    crate::facts::etcd::corruption::require_equal_data(&access.etcd, &facts.view).await?;
     // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
     if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
         && let Some(limit) = options.backup_age
@@ -151,7 +151,7 @@ pub(crate) async fn observe(
     }
     let main = PlannedMember {
         cx: cx.clone(),
-        ground,
+        access,
         facts,
         plan,
         template_member,
@@ -169,7 +169,7 @@ async fn assemble_parts(
     for_events: Option<PlannedMember>,
     mark: String,
 ) -> Result<MemberFindings, StepFailure> {
-    let key = main.ground.new_key.as_ref().map(|key| key.plan_part());
+    let key = main.access.new_key.as_ref().map(|key| key.plan_part());
     let is_unconfirmed = key.is_some();
     let mut parts = MemberParts {
         opening: PlanPart::from_notes(main.plan.notes.clone()).followed_by(key.unwrap_or_default()),
@@ -187,8 +187,8 @@ async fn assemble_parts(
     if kube.is_some() && (may_move || options.with.is_some() || options.adds) {
         let servers = UpdateApiServers {
             cx: cx.clone(),
-            etcd: Arc::clone(&main.ground.etcd),
-            events: for_events.as_ref().map(|one| Arc::clone(&one.ground.etcd)),
+            etcd: Arc::clone(&main.access.etcd),
+            events: for_events.as_ref().map(|one| Arc::clone(&one.access.etcd)),
             without: options.with.as_ref().map(|_| options.node.clone()),
             with: options.with.clone(),
         };
@@ -232,7 +232,7 @@ impl MemberFindings {
                 failure.hints.push(describe_state(context).await);
             }
             if ended.is_done() {
-                node::forget_facts(cx, &context.home.host);
+                node::forget_facts(cx, &context.target.host);
             }
             verified = context.verified.get().cloned().unwrap_or_default();
         }
@@ -269,23 +269,26 @@ fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<Strin
 }
 
 fn title(options: &MembershipRequest) -> String {
-    let (node, home) = (&options.node, options.target_host());
-    match home == node {
+    let (node, target) = (&options.node, options.target_host());
+    match target == node {
         true if options.adds => format!("Add {node} as an etcd member"),
         true => format!("Replace the etcd member of {node}"),
-        false => format!("Replace the etcd member of {node} with one on {home}"),
+        false => format!("Replace the etcd member of {node} with one on {target}"),
     }
 }
 
-async fn describe_state(work: &MembershipContext) -> String {
-    match work.etcd.cluster_view().await {
+async fn describe_state(member_change: &MembershipContext) -> String {
+    match member_change.etcd.cluster_view().await {
         Ok(view) => {
-            let home = match work.home.find(view.members.iter().map(|s| &s.member)) {
-                None => format!("{} is not an etcd member", work.home.host),
-                Some(m) if m.learner => format!("{} is a learner", work.home.host),
-                Some(_) => format!("{} is a voter", work.home.host),
+            let target = match member_change
+                .target
+                .find(view.members.iter().map(|s| &s.member))
+            {
+                None => format!("{} is not an etcd member", member_change.target.host),
+                Some(m) if m.learner => format!("{} is a learner", member_change.target.host),
+                Some(_) => format!("{} is a voter", member_change.target.host),
             };
-            format!("now: {home}; {}", describe_voters(view.voters()))
+            format!("now: {target}; {}", describe_voters(view.voters()))
         }
         Err(error) => format!("the current cluster state can't be read: {error}"),
     }

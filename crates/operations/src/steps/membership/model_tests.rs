@@ -28,7 +28,7 @@ pub struct EtcdModel {
     pub leader: u64,
     next: u64,
     /// The machine of the new member.
-    home: u64,
+    target: u64,
     pub running: bool,
     pub data: DataDirState,
     pub certified: bool,
@@ -47,7 +47,7 @@ fn place(n: u64) -> MemberHost {
 
 impl EtcdModel {
     /// Voters on node1, node2…; node `node` is the one to replace, dead on a wiped machine or healthy.
-    pub fn new(count: u64, home: u64, node_alive: bool) -> Self {
+    pub fn new(count: u64, target: u64, node_alive: bool) -> Self {
         let node = 3;
         Self {
             peers: (1..=count)
@@ -61,14 +61,15 @@ impl EtcdModel {
                 .collect(),
             leader: if node_alive { 103 } else { 101 },
             next: 200,
-            home,
-            running: node_alive && home == node,
-            data: match node_alive && home == node {
-                true => DataDirState::Of(WalIdentity {
+            target,
+            running: node_alive && target == node,
+            data: if node_alive && target == node {
+                DataDirState::Of(WalIdentity {
                     member: 103,
                     cluster: CLUSTER,
-                }),
-                false => DataDirState::None,
+                })
+            } else {
+                DataDirState::None
             },
             certified: false,
             intent: None,
@@ -105,7 +106,7 @@ impl EtcdModel {
         };
         MembershipFacts {
             node: place(3),
-            home: place(self.home),
+            target: place(self.target),
             view: ClusterView {
                 cluster_id: CLUSTER,
                 members: self.peers.iter().map(seen).collect(),
@@ -119,9 +120,10 @@ impl EtcdModel {
                 running: self.running,
                 data: self.data,
             },
-            certificates: match self.certified {
-                true => CertificateSource::OnMachine,
-                false => CertificateSource::Backup("set".into()),
+            certificates: if self.certified {
+                CertificateSource::OnMachine
+            } else {
+                CertificateSource::Backup("set".into())
             },
             earlier: self.intent.clone(),
             unit: Some("etcd.service".to_owned()),
@@ -129,11 +131,11 @@ impl EtcdModel {
     }
 
     fn new_member(&mut self, old: Option<u64>) -> &mut ModelMember {
-        let home = self.home;
+        let target = self.target;
         let found = self
             .peers
             .iter_mut()
-            .find(|p| p.host == home && Some(p.id) != old);
+            .find(|p| p.host == target && Some(p.id) != old);
         found.expect("a new member")
     }
 
@@ -158,7 +160,7 @@ impl EtcdModel {
             }
             "add-learner" if !half => {
                 self.next += 1;
-                let (id, host) = (self.next, self.home);
+                let (id, host) = (self.next, self.target);
                 self.peers.push(ModelMember {
                     id,
                     host,
@@ -217,12 +219,12 @@ impl EtcdModel {
         assert!(
             self.peers
                 .iter()
-                .any(|p| p.host == self.home && p.id >= 200),
+                .any(|p| p.host == self.target && p.id >= 200),
             "{self:#?}"
         );
         assert_eq!(
             self.peers.iter().filter(|p| p.host == 3).count(),
-            usize::from(self.home == 3)
+            usize::from(self.target == 3)
         );
     }
 }

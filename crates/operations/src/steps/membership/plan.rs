@@ -51,7 +51,7 @@ impl MembershipPlan {
     pub fn intent(&self, facts: &MembershipFacts) -> MembershipIntent {
         MembershipIntent {
             node: facts.node.host.clone(),
-            home: facts.home.host.clone(),
+            target: facts.target.host.clone(),
             old: match (&self.old, &facts.earlier) {
                 (Some(old), _) => Some(format!("{:x}", old.id)),
                 (None, Some(earlier)) => earlier.old.clone(),
@@ -226,14 +226,14 @@ fn who_is_who(
     overrides: MembershipOverrides,
 ) -> (Option<&EtcdMember>, Option<&EtcdMember>) {
     let members = facts.view.members.iter().map(|s| &s.member);
-    let at_home = facts.home.find(members.clone());
-    if facts.home.host != facts.node.host {
+    let at_home = facts.target.find(members.clone());
+    if facts.target.host != facts.node.host {
         return (facts.node.find(members), at_home);
     }
     let is_wanted = |m: &EtcdMember| {
         overrides.adds
             || facts.earlier.as_ref().is_some_and(|e| {
-                e.home == facts.home.host
+                e.target == facts.target.host
                     && e.old.as_deref() != Some(format!("{:x}", m.id).as_str())
             })
     };
@@ -285,12 +285,13 @@ fn others_gate(
             let node = &facts.node.host;
             // With two unhealthy members, the replacement of the other one would be refused because of this one.
             let own = old.and_then(|member| facts.view.by_id(member.id));
-            let first = match own.is_some_and(|own| !own.healthy()) {
-                true => format!("remove it first: kopsrun etcd remove {:x}", seen.member.id),
-                false => format!(
+            let first = if own.is_some_and(|own| !own.healthy()) {
+                format!("remove it first: kopsrun etcd remove {:x}", seen.member.id)
+            } else {
+                format!(
                     "replace it first: kopsrun replace-node {}",
                     facts.hosts.host(&seen.member)
-                ),
+                )
             };
             return Err(StepFailure::new(format!(
                 "another member is unhealthy: {}; changing {node} now would put quorum at risk",
@@ -314,7 +315,7 @@ fn branch(
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Result<MembershipOrder, StepFailure> {
-    let elsewhere = facts.home.host != facts.node.host;
+    let elsewhere = facts.target.host != facts.node.host;
     let earlier = facts.earlier.as_ref().map(|e| e.branch);
     let Some(old) = old else {
         return Ok(earlier.unwrap_or(MembershipOrder::RemoveFirst));
@@ -356,7 +357,7 @@ fn machine_gates(
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Result<(), StepFailure> {
-    let host = &facts.home.host;
+    let host = &facts.target.host;
     let (running, data) = match &facts.machine {
         MachineState::Unreachable(why) => {
             let mut failure = StepFailure::new(format!(

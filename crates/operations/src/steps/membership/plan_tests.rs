@@ -56,7 +56,7 @@ fn dead() -> MemberHealth {
 fn facts(states: &[MemberHealth]) -> MembershipFacts {
     MembershipFacts {
         node: place(3),
-        home: place(3),
+        target: place(3),
         view: ClusterView {
             cluster_id: CLUSTER,
             members: (1..).zip(states).map(|(n, h)| seen(n, h.clone())).collect(),
@@ -216,7 +216,7 @@ fn a_healthy_member_is_replaced_only_on_request() {
 #[test]
 fn another_machine_joins_before_the_healthy_one_leaves() {
     let mut facts = facts(&[well(), well(), well()]);
-    facts.home = place(6);
+    facts.target = place(6);
     let plan = plan(&facts, MembershipOverrides::default()).expect("a plan");
     assert_eq!(plan.branch, MembershipOrder::LearnerFirst);
     assert_eq!(
@@ -242,7 +242,7 @@ fn in_place_is_refused_where_nothing_may_fail() {
     for states in [vec![well()], vec![well(), well()]] {
         let mut facts = facts(&states);
         facts.node = place(1);
-        facts.home = place(1);
+        facts.target = place(1);
         let text = refusal(
             &facts,
             MembershipOverrides {
@@ -367,7 +367,7 @@ fn interrupted_runs_go_on_where_they_stopped() {
     promoted.machine = started.machine;
     promoted.earlier = Some(MembershipIntent {
         node: "node3".into(),
-        home: "node3".into(),
+        target: "node3".into(),
         old: Some("99".into()),
         branch: MembershipOrder::RemoveFirst,
     });
@@ -423,7 +423,7 @@ fn a_member_that_came_back_is_not_taken_for_the_new_one() {
     let mut facts = facts(&[well(), well(), well()]);
     facts.earlier = Some(MembershipIntent {
         node: "node3".into(),
-        home: "node3".into(),
+        target: "node3".into(),
         old: Some("3".into()),
         branch: MembershipOrder::RemoveFirst,
     });
@@ -465,7 +465,7 @@ proptest! {
     ) {
         let mut facts = facts(&states);
         facts.node = place(node);
-        facts.home = if elsewhere { place(50) } else { place(node) };
+        facts.target = if elsewhere { place(50) } else { place(node) };
         if let Ok(plan) = plan(&facts, MembershipOverrides { in_place, discard_data, adds }) {
             prop_assert!(plan.steps.iter().all(|s| s.after.tolerance >= 0));
             let healthy = plan.old.as_ref().and_then(|m| facts.view.by_id(m.id)).is_some_and(ObservedMember::healthy);

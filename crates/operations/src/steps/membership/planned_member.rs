@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 pub(super) struct PlannedMember {
     pub(super) cx: RunContext,
-    pub(super) ground: ClusterAccess,
+    pub(super) access: ClusterAccess,
     pub(super) facts: MembershipFacts,
     pub(super) plan: MembershipPlan,
     pub(super) template_member: TemplateMember,
@@ -23,10 +23,10 @@ pub(super) struct PlannedMember {
 pub(super) fn choose_overrides(
     options: &MembershipRequest,
     facts: &MembershipFacts,
-    ground: &ClusterAccess,
+    access: &ClusterAccess,
 ) -> MembershipOverrides {
     // Its own data are of a member that nobody can reach any more. Other data aren't meant.
-    let has_useless_data = ground.has_moved
+    let has_useless_data = access.has_moved
         && options.with.is_none()
         && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
             if identity.cluster == facts.view.cluster_id);
@@ -48,7 +48,7 @@ impl PlannedMember {
     pub(super) fn may_move(&self) -> bool {
         let old = self.plan.old.as_ref();
         old.map_or(self.facts.earlier.is_some(), |old| {
-            !old.peer_urls.contains(&self.facts.home.peer_url)
+            !old.peer_urls.contains(&self.facts.target.peer_url)
         })
     }
 
@@ -58,11 +58,11 @@ impl PlannedMember {
         options: &MembershipRequest,
         mark: Option<String>,
     ) -> (PlanPart, Option<Arc<MembershipContext>>) {
-        let (facts, plan, ground) = (self.facts, self.plan, self.ground);
+        let (facts, plan, access) = (self.facts, self.plan, self.access);
         let names = steps::StepNames {
             node: facts.node.host.clone(),
-            home: facts.home.host.clone(),
-            address: facts.home.peer_url.clone(),
+            target: facts.target.host.clone(),
+            address: facts.target.peer_url.clone(),
         };
         let planned = plan.steps.iter().map(|one| PlannedStep {
             done: one.done,
@@ -74,19 +74,19 @@ impl PlannedMember {
             ..PlanPart::default()
         }
         .with_intent_file(intent_file(&self.cx.site), &plan.intent(&facts));
-        let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
+        let Some(remote) = access.remotes.get(options.target_host()).cloned() else {
             return (part, None);
         };
-        let old_remote = ground.remotes.get(&options.node);
-        let work = Arc::new(MembershipContext {
+        let old_remote = access.remotes.get(&options.node);
+        let member_change = Arc::new(MembershipContext {
             cx: self.cx,
-            etcd: Arc::clone(&ground.etcd),
+            etcd: Arc::clone(&access.etcd),
             branch: plan.branch,
             issues: matches!(facts.certificates, CertificateSource::New(_)),
             old: plan.old.clone(),
             voters: plan.steps.last().map_or(0, |one| one.after.voters),
             node: facts.node,
-            home: facts.home,
+            target: facts.target,
             remote,
             old_remote: old_remote.filter(|_| options.with.is_some()).cloned(),
             template_member: self.template_member,
@@ -95,7 +95,9 @@ impl PlannedMember {
             verified: std::sync::OnceLock::new(),
         });
         let steps = plan.steps.iter().map(|one| (one.step.define)(&names));
-        part.steps = steps.map(|step| step.bind_context(&work)).collect();
-        (part, Some(work))
+        part.steps = steps
+            .map(|step| step.bind_context(&member_change))
+            .collect();
+        (part, Some(member_change))
     }
 }

@@ -232,9 +232,12 @@ impl SimulatedStep {
         let member = new
             .and_then(|new| view.by_id(new.id))
             .map(|seen| &seen.member);
-        let done = |is_so| match is_so {
-            true => StepCheck::Done(String::new()),
-            false => StepCheck::Needed,
+        let done = |is_so| {
+            if is_so {
+                StepCheck::Done(String::new())
+            } else {
+                StepCheck::Needed
+            }
         };
         Ok(match self.action {
             "fence" => step_rules::check_fence("node3", (model.running, model.data), view, member),
@@ -254,10 +257,13 @@ impl SimulatedStep {
                 )),
                 Some(new) => done(!new.learner),
             },
-            "verify" => match model.peers.iter().all(|peer| peer.alive && !peer.learner) {
-                true => StepCheck::Done("all are well".to_owned()),
-                false => StepCheck::Needed,
-            },
+            "verify" => {
+                if model.peers.iter().all(|peer| peer.alive && !peer.learner) {
+                    StepCheck::Done("all are well".to_owned())
+                } else {
+                    StepCheck::Needed
+                }
+            }
             _ => done(true),
         })
     }
@@ -488,14 +494,15 @@ impl SimulatedOperator {
         ended.expect("recorded").end
     }
 
-    async fn work(mut self) {
+    async fn member_change(mut self) {
         loop {
             let calm = self.world.lock_world().calm;
             // Killed in the middle of it, as long as things go wrong.
             let life = Duration::from_millis(self.world.roll(60_000));
-            let done = match !calm && self.world.roll(3) > 0 {
-                true => timeout(life, self.types()).await.unwrap_or(false),
-                false => self.types().await,
+            let done = if !calm && self.world.roll(3) > 0 {
+                timeout(life, self.types()).await.unwrap_or(false)
+            } else {
+                self.types().await
             };
             if done && calm {
                 return;
@@ -538,7 +545,7 @@ async fn history(seed: u64, directory: &Path) -> SharedWorld {
             },
             typed: 0,
         };
-        operator.work()
+        operator.member_change()
     });
     let storm = async {
         while begin.elapsed() < STORM {

@@ -38,7 +38,7 @@ impl MembershipContext {
     pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
         let vars = self.vars(&[]).await?;
         for part in ["fence", "aside", "prepare", "start"] {
-            self.parts().check(&self.home.host, part, vars.clone())?;
+            self.parts().check(&self.target.host, part, vars.clone())?;
         }
         Ok(())
     }
@@ -87,12 +87,12 @@ impl MembershipContext {
     /// The template member's unit, drop-ins and settings, or its manifest, as the new member gets them.
     pub(super) async fn member_files(&self) -> Result<Vec<(String, String)>, StepFailure> {
         let template = &self.template_member;
-        let pairs = host_pairs(&template.settings, &self.home, &template.address_pairs);
-        let hosts = [template.host.as_str(), self.home.host.as_str()];
+        let pairs = host_pairs(&template.settings, &self.target, &template.address_pairs);
+        let hosts = [template.host.as_str(), self.target.host.as_str()];
         let names = [
             [
                 template.settings.name().unwrap_or_default(),
-                &self.home.member,
+                &self.target.member,
             ],
             hosts,
         ];

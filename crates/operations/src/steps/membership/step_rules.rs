@@ -6,9 +6,9 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::inspect_machine::DataDirState;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
 
-/// Done: nothing of an earlier member runs or lies on the machine of the new one, `home`.
+/// Done: nothing of an earlier member runs or lies on the machine of the new one, `target`.
 pub(super) fn check_fence(
-    home: &str,
+    target: &str,
     (running, data): (bool, DataDirState),
     view: &ClusterView,
     new: Option<&EtcdMember>,
@@ -28,7 +28,7 @@ pub(super) fn check_fence(
                 .is_some_and(ObservedMember::healthy) =>
         {
             StepCheck::Blocked(StepFailure::new(format!(
-                "{home} runs a healthy etcd member ({:x}), which kopsrun will not stop",
+                "{target} runs a healthy etcd member ({:x}), which kopsrun will not stop",
                 identity.member
             )))
         }

@@ -153,7 +153,7 @@ pub(crate) async fn build_steps(
         }
     }
     let node = facts.node.clone();
-    let work = Arc::new(RemoveContext {
+    let removal = Arc::new(RemoveContext {
         cx: cx.clone(),
         kube: kube.clone(),
         remote,
@@ -165,28 +165,34 @@ pub(crate) async fn build_steps(
         node: facts.node,
         mark: maintenance_cordon::mark(&cx.run),
     });
-    work.check_step_file()?;
-    let servers = work.membership.as_ref().map(|membership| UpdateApiServers {
-        cx: cx.clone(),
-        etcd: Arc::clone(&membership.etcd),
-        events: for_events
-            .as_ref()
-            .map(|one| Arc::clone(&one.membership.etcd)),
-        without: Some(work.host.clone()),
-        with: None,
-    });
+    removal.check_step_file()?;
+    let servers = removal
+        .membership
+        .as_ref()
+        .map(|membership| UpdateApiServers {
+            cx: cx.clone(),
+            etcd: Arc::clone(&membership.etcd),
+            events: for_events
+                .as_ref()
+                .map(|one| Arc::clone(&one.membership.etcd)),
+            without: Some(removal.host.clone()),
+            with: None,
+        });
     // Before its address leaves nobody may go there any more.
-    let leaves = work.plane && options.goal == RemoveGoal::Remove && !options.replaced;
+    let leaves = removal.plane && options.goal == RemoveGoal::Remove && !options.replaced;
     let balancers = leaves.then(|| UpdateBalancers {
         cx: cx.clone(),
-        without: Some(work.host.clone()),
+        without: Some(removal.host.clone()),
         with: None,
         later: None,
         former: BTreeSet::new(),
     });
-    let (hooks, of) = (&options.hooks, (REMOVE, work.host.as_str()));
+    let (hooks, of) = (&options.hooks, (REMOVE, removal.host.as_str()));
     let hook = |moment| hooks::step(hooks, moment, cx, of);
-    let steps = plan.steps.into_iter().map(|step| step.bind_context(&work));
+    let steps = plan
+        .steps
+        .into_iter()
+        .map(|step| step.bind_context(&removal));
     let mut steps: Vec<_> = steps.collect();
     // The member for events leaves after the main one, and before its service is stopped.
     let at = steps
@@ -197,7 +203,7 @@ pub(crate) async fn build_steps(
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
     let mut part = PlanPart::from_notes(plan.notes).ends_with(hook(HookMoment::Before)?);
-    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&work.host), None);
+    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&removal.host), None);
     if leaves {
         peers = keepalived_peers::step(&cx.site, leaving, None).await;
         part = part.followed_by(move_endpoint::build_steps(cx, kube, (Some(leaving), None)).await?);
@@ -266,12 +272,11 @@ async fn collect_facts(
     let is_member = crate::engine::groups::is_member(site, &options.node);
     // A member that is replaced has its steps already.
     let (membership, membership_notes) =
-        match options.goal == RemoveGoal::Remove && is_member && !options.replaced {
-            true => {
-                let (membership, notes) = etcd_membership::membership(site, &options.node).await?;
-                (Some(membership), notes)
-            }
-            false => (None, None),
+        if options.goal == RemoveGoal::Remove && is_member && !options.replaced {
+            let (membership, notes) = etcd_membership::membership(site, &options.node).await?;
+            (Some(membership), notes)
+        } else {
+            (None, None)
         };
     if let (RemoveGoal::Remove, Some(found)) = (options.goal, found) {
         node::check_inventory_groups(site, found, &options.node)?;
@@ -286,15 +291,16 @@ async fn collect_facts(
             ));
         }
     }
-    let planes = groups::planes(site);
-    let plane = planes.contains(&options.node);
-    let other_planes = match options.goal == RemoveGoal::Remove && plane && !options.replaced {
-        true => {
-            let others = planes.iter().filter(|host| **host != options.node);
-            let answers = join_all(others.map(|host| api::answers(site, host))).await;
-            answers.into_iter().filter(|answers| *answers).count()
-        }
-        false => 0,
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let plane = control_plane_hosts.contains(&options.node);
+    let other_planes = if options.goal == RemoveGoal::Remove && plane && !options.replaced {
+        let others = control_plane_hosts
+            .iter()
+            .filter(|host| **host != options.node);
+        let answers = join_all(others.map(|host| api::answers(site, host))).await;
+        answers.into_iter().filter(|answers| *answers).count()
+    } else {
+        0
     };
     let others: Vec<Node> = others.cloned().collect();
     let facts = RemoveFacts {

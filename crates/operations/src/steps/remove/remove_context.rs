@@ -44,12 +44,12 @@ impl RemoveContext {
     /// Run one part of the step file on the machine.
     pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
         let kubeconfig = read_machine(self.machine()?).await?.kubelet_kubeconfig();
-        let told = vars([
+        let variables = vars([
             ("node_leaves", json!(self.services())),
             ("node_leaves_pods", json!(self.static_pods())),
             ("node_kubeconfig", json!(kubeconfig)),
         ]);
-        self.parts().run(&self.host, part, told).await
+        self.parts().run(&self.host, part, variables).await
     }
 
     pub(super) async fn stop_components(&self) -> Result<(), StepFailure> {
@@ -122,11 +122,11 @@ pub(super) fn already_gone() -> StepCheck {
 }
 
 /// Looked at again before what can't be taken back: a machine that was off may have been switched on.
-pub(super) async fn require_unreachable(work: &RemoveContext) -> Result<(), StepFailure> {
-    match work.node().await? {
+pub(super) async fn require_unreachable(removal: &RemoveContext) -> Result<(), StepFailure> {
+    match removal.node().await? {
         Some(node) if !is_unreachable(&node) => Err(StepFailure::new(format!(
             "the kubelet on {} is reporting again, so its machine is not powered off",
-            work.node
+            removal.node
         ))
         .hint("power it off or fix SSH, then try again; to check it: kopsrun status")),
         _ => Ok(()),

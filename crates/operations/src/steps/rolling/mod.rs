@@ -70,18 +70,18 @@ pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, StepFailure>>
 /// What is done to the machines. Each call may be repeated.
 pub(crate) trait NodeChange: Send + Sync {
     /// Brings what is needed to all machines. Changes nothing that runs.
-    fn stage<'a>(&'a self, work: &'a RollingContext) -> ChangeResult<'a, ()>;
+    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()>;
 
     fn is_applied<'a>(
         &'a self,
-        work: &'a RollingContext,
+        rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, bool>;
 
     /// On a node that is drained.
     fn apply<'a>(
         &'a self,
-        work: &'a RollingContext,
+        rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()>;
 

@@ -54,13 +54,10 @@ impl RollingContext {
         if proof.is_ok() && self.probe_worked.get() == Some(&true) && self.has_room(&node).await? {
             proof = self.probe(wait).verify_node(host, SETTLE, Some(true)).await;
         }
-        proof.map_err(|why| match wait.is_cancelled() {
-            true => why,
-            false => why
-                .hint(format!("{name} was not drained or changed; repair it, or exclude it: --limit 'all:!{host}'"))
-                .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
-                .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host"),
-        })
+        proof.map_err(|why| if wait.is_cancelled() { why } else { why
+        .hint(format!("{name} was not drained or changed; repair it, or exclude it: --limit 'all:!{host}'"))
+        .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
+        .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host") })
     }
 
     /// A kubelet that is full or under pressure rejects the test pod. The drain will cure that.
@@ -127,7 +124,12 @@ impl RollingContext {
             }
         }
         let all = self.kube.nodes().await?;
-        let members = budget_nodes(&self.cx.site, &all, &groups::planes(&self.cx.site), wave);
+        let members = budget_nodes(
+            &self.cx.site,
+            &all,
+            &groups::control_plane_hosts(&self.cx.site),
+            wave,
+        );
         if self.options.budget.wave(&members).len() == wave.len() {
             return Ok(None);
         }
@@ -141,8 +143,12 @@ impl RollingContext {
 
     /// Another API server has to serve, and etcd has to bear the loss of a member.
     async fn burden_of_plane(&self, target: &RollingTarget) -> Result<Option<String>, StepFailure> {
-        let planes = groups::planes(&self.cx.site);
-        let others = || planes.iter().filter(|host| **host != target.host);
+        let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
+        let others = || {
+            control_plane_hosts
+                .iter()
+                .filter(|host| **host != target.host)
+        };
         let mut serves = others().next().is_none();
         for host in others() {
             serves = serves || api::answers(&self.cx.site, host).await;
@@ -157,9 +163,10 @@ impl RollingContext {
         let view = etcd.cluster_view().await?;
         let own = members::of_host(&self.cx.site, &view, &target.host);
         // One that is broken already takes nothing away.
-        Ok(match own.is_some_and(|member| !member.healthy()) {
-            true => None,
-            false => no_loss(view.voters()),
+        Ok(if own.is_some_and(|member| !member.healthy()) {
+            None
+        } else {
+            no_loss(view.voters())
         })
     }
 }

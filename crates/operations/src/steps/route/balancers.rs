@@ -172,7 +172,7 @@ impl UpdateBalancers {
             .title(title)
             .sentence("update the API server list of nginx or haproxy on each node that has one, one node at a time")
             .undo(Self::undo)
-            .undo_only_if(|work| !work.follows_member())
+            .undo_only_if(|handover| !handover.follows_member())
             .bind_context(&Arc::new(self))
     }
 
@@ -193,8 +193,10 @@ impl UpdateBalancers {
     }
 
     /// Control planes that there are or were, and the names of those that there are in the end.
-    fn planes(&self) -> (Vec<BackendHost>, BTreeSet<String>) {
-        let mut hosts: BTreeSet<String> = groups::planes(&self.cx.site).into_iter().collect();
+    fn control_plane_hosts(&self) -> (Vec<BackendHost>, BTreeSet<String>) {
+        let mut hosts: BTreeSet<String> = groups::control_plane_hosts(&self.cx.site)
+            .into_iter()
+            .collect();
         hosts.extend(self.with.iter().chain(&self.without).cloned());
         hosts.retain(|host| Some(host) != self.later.as_ref());
         let known = hosts.iter().map(|host| {
@@ -214,7 +216,7 @@ impl UpdateBalancers {
 
     /// Balancers that are behind, and warnings.
     async fn outdated_balancers(&self) -> (Vec<OutdatedFile>, Vec<String>) {
-        let (mut known, wanted) = self.planes();
+        let (mut known, wanted) = self.control_plane_hosts();
         let mut hosts = wanted.clone();
         hosts.extend(groups::workers(&self.cx.site));
         hosts.retain(|host| Some(host) != self.without.as_ref());
@@ -344,7 +346,7 @@ impl OutdatedFile {
 mod tests {
     use super::*;
 
-    fn planes(all: &[u8]) -> Vec<BackendHost> {
+    fn control_plane_hosts(all: &[u8]) -> Vec<BackendHost> {
         let plane = |n: &u8| BackendHost {
             name: format!("cp{n}"),
             addresses: vec![
@@ -367,7 +369,7 @@ mod tests {
     fn backends_of_other_ports_stay_as_they_are() {
         let text = "backend api\n server cp1 10.0.0.1:6443\nbackend web\n server cp1 10.0.0.1:80\n";
         assert_eq!(
-            rewrite_upstreams(text, &planes(&[1, 3]), &names(&[3])),
+            rewrite_upstreams(text, &control_plane_hosts(&[1, 3]), &names(&[3])),
             Some(text.replace("cp1 10.0.0.1:6443", "cp3 10.0.0.3:6443"))
         );
     }
@@ -376,7 +378,7 @@ mod tests {
     fn a_backend_may_be_a_name_and_may_end_the_file() {
         let text = " server a cp1:6443\n server b cp2:6443";
         assert_eq!(
-            rewrite_upstreams(text, &planes(&[1, 2, 3]), &names(&[2, 3])).as_deref(),
+            rewrite_upstreams(text, &control_plane_hosts(&[1, 2, 3]), &names(&[2, 3])).as_deref(),
             Some(" server b cp2:6443\n server cp3 10.0.0.3:6443\n")
         );
     }
@@ -386,35 +388,44 @@ mod tests {
         let nginx = "upstream kube_apiserver {\n  least_conn;\n  server 10.0.0.1:6443;\n  server 10.0.0.2:6443;\n}\n\
                      server {\n  listen 127.0.0.1:6443;\n  proxy_pass kube_apiserver;\n}\n";
         // nginx ends the address with a semicolon, which is the port's.
-        let moved =
-            rewrite_upstreams(nginx, &planes(&[1, 2, 12]), &names(&[1, 12])).expect("a change");
+        let moved = rewrite_upstreams(nginx, &control_plane_hosts(&[1, 2, 12]), &names(&[1, 12]))
+            .expect("a change");
         assert_eq!(moved, nginx.replace("10.0.0.2:", "10.0.0.12:"));
         assert_eq!(
-            rewrite_upstreams(nginx, &planes(&[1, 2]), &names(&[1, 2])),
+            rewrite_upstreams(nginx, &control_plane_hosts(&[1, 2]), &names(&[1, 2])),
             None
         );
         assert_eq!(
-            rewrite_upstreams(nginx, &planes(&[1, 2]), &names(&[])),
+            rewrite_upstreams(nginx, &control_plane_hosts(&[1, 2]), &names(&[])),
             None
         );
         assert_eq!(
-            rewrite_upstreams("server { listen 80; }", &planes(&[1]), &names(&[1])),
+            rewrite_upstreams(
+                "server { listen 80; }",
+                &control_plane_hosts(&[1]),
+                &names(&[1])
+            ),
             None
         );
         let public = "  server 1.1.1.1:6443;\n";
         assert_eq!(
-            rewrite_upstreams(public, &planes(&[1, 3]), &names(&[3])).as_deref(),
+            rewrite_upstreams(public, &control_plane_hosts(&[1, 3]), &names(&[3])).as_deref(),
             Some("  server 1.1.1.3:6443;\n")
         );
         assert_eq!(
-            rewrite_upstreams("server [fd00::1]:6443;\n", &planes(&[1, 3]), &names(&[3]))
-                .as_deref(),
+            rewrite_upstreams(
+                "server [fd00::1]:6443;\n",
+                &control_plane_hosts(&[1, 3]),
+                &names(&[3])
+            )
+            .as_deref(),
             Some("server [fd00::3]:6443;\n")
         );
         for name in ["cp1", "master1", "10.0.0.1"] {
             let haproxy = format!("backend api\n  server {name} 10.0.0.1:6443 check verify none\n");
             assert_eq!(
-                rewrite_upstreams(&haproxy, &planes(&[1, 3]), &names(&[1, 3])).expect("a change"),
+                rewrite_upstreams(&haproxy, &control_plane_hosts(&[1, 3]), &names(&[1, 3]))
+                    .expect("a change"),
                 format!("{haproxy}  server cp3 10.0.0.3:6443 check verify none\n")
             );
         }

@@ -77,7 +77,7 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
 impl PeerChange {
     /// With the text that each should have.
     async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
-        let mut hosts = groups::planes(&self.site);
+        let mut hosts = groups::control_plane_hosts(&self.site);
         hosts.retain(|host| *host != self.leaving);
         let look = hosts.iter().map(|host| async move {
             let remote = self.site.host(host).await.ok()?;

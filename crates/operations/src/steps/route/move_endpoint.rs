@@ -101,10 +101,11 @@ pub(crate) async fn build_steps(
         ));
     }
     let step = change.map(|change| build_step(cx, kube, (leaving, successor), change));
-    let hand_over = match plane.former.is_empty() {
-        true => virtual_address::step(cx, leaving, routes).await?,
+    let hand_over = if plane.former.is_empty() {
+        virtual_address::step(cx, leaving, routes).await?
+    } else {
         // The machine that has its name is the successor.
-        false => None,
+        None
     };
     Ok(PlanPart::from_notes(notes)
         .ends_with(hand_over)
@@ -122,7 +123,7 @@ pub(crate) fn build_step(
         "change kubeconfigs and ConfigMaps from {leaving} to {}, one node at a time",
         change.new
     );
-    let work = EndpointMove {
+    let handover = EndpointMove {
         cx: cx.clone(),
         kube: kube.clone(),
         leaving: leaving.to_owned(),
@@ -132,7 +133,7 @@ pub(crate) fn build_step(
     StepDefinition::new("api-endpoint", check, run)
         .title(format!("Move API clients off {leaving}"))
         .sentence(sentence)
-        .bind_context(&Arc::new(work))
+        .bind_context(&Arc::new(handover))
 }
 
 /// Those that nodes use and kopsrun can't change. An `old` name of the node that leaves is none.
@@ -323,29 +324,30 @@ impl EndpointMove {
     }
 }
 
-async fn check(work: &EndpointMove) -> Result<StepCheck, StepFailure> {
-    let is_done = work.stale_map().await?.is_none() && work.stale_nodes().await.is_empty();
-    let done = format!("no reachable client uses {}", work.leaving);
+async fn check(handover: &EndpointMove) -> Result<StepCheck, StepFailure> {
+    let is_done = handover.stale_map().await?.is_none() && handover.stale_nodes().await.is_empty();
+    let done = format!("no reachable client uses {}", handover.leaving);
     Ok(StepCheck::done_if(is_done, done))
 }
 
-async fn run(work: &EndpointMove) -> Result<(), StepFailure> {
-    let nodes = work.kube.nodes().await?;
-    for route in work.stale_nodes().await {
-        let node = node::find(&work.cx.site, &nodes, &route.remote.name);
-        work.move_node(&route, node.map(node::name)).await?;
+async fn run(handover: &EndpointMove) -> Result<(), StepFailure> {
+    let nodes = handover.kube.nodes().await?;
+    for route in handover.stale_nodes().await {
+        let node = node::find(&handover.cx.site, &nodes, &route.remote.name);
+        handover.move_node(&route, node.map(node::name)).await?;
     }
     // More rounds than maps: a write that meets another one is tried again.
     for _ in 0..CONFIG_MAPS.len() * 4 {
-        let Some((map, changed)) = work.stale_map().await? else {
+        let Some((map, changed)) = handover.stale_map().await? else {
             break;
         };
         if !changed {
-            work.kube
+            handover
+                .kube
                 .restart_daemon_set("kube-system", "kube-proxy")
                 .await?;
         }
-        work.kube.replace_config_map(&map).await?;
+        handover.kube.replace_config_map(&map).await?;
     }
     Ok(())
 }

@@ -65,7 +65,7 @@ pub(crate) async fn step(
     if remote.script(FIND).await?.is_empty() {
         return Ok(None);
     }
-    let work = AddressHandOver {
+    let handover = AddressHandOver {
         cx: cx.clone(),
         leaving: remote,
         clients,
@@ -74,12 +74,12 @@ pub(crate) async fn step(
         .title(format!("Move the virtual IP off {leaving}"))
         .sentence("stop keepalived or kube-vip on it, and wait until another node takes over")
         .undo(undo);
-    Ok(Some(step.bind_context(&Arc::new(work))))
+    Ok(Some(step.bind_context(&Arc::new(handover))))
 }
 
-async fn is_moved(work: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
-    let own = work.leaving.script("ip -o addr").await?;
-    for route in &work.clients {
+async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
+    let own = handover.leaving.script("ip -o addr").await?;
+    for route in &handover.clients {
         if let Some(address) = route
             .targets
             .iter()
@@ -97,39 +97,41 @@ async fn is_moved(work: &AddressHandOver) -> Result<Result<(), String>, StepFail
     Ok(Ok(()))
 }
 
-async fn check(work: &AddressHandOver) -> Result<StepCheck, StepFailure> {
-    let is_done = work.leaving.script(RUNS).await?.is_empty() && is_moved(work).await?.is_ok();
+async fn check(handover: &AddressHandOver) -> Result<StepCheck, StepFailure> {
+    let is_done =
+        handover.leaving.script(RUNS).await?.is_empty() && is_moved(handover).await?.is_ok();
     Ok(StepCheck::done_if(
         is_done,
         "another node has the virtual IP",
     ))
 }
 
-async fn run(work: &AddressHandOver) -> Result<(), StepFailure> {
-    work.leaving.script(STOP).await?;
+async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
+    handover.leaving.script(STOP).await?;
     let late = |why| {
         StepFailure::new(format!(
             "no node took over the virtual IP from {}: {why}",
-            work.leaving.name
+            handover.leaving.name
         ))
         .hint("set up keepalived or kube-vip on another control-plane node")
         .hint("kopsrun only stops keepalived.service and the kube-vip static pod: stop any other setup by hand")
     };
-    work.cx
+    handover
+        .cx
         .wait()
         .until(
             "another node to take the virtual IP",
             FAILOVER,
-            || is_moved(work),
+            || is_moved(handover),
             late,
         )
         .await
 }
 
-async fn undo(work: &AddressHandOver) -> Result<String, StepFailure> {
-    work.leaving.script(START).await?;
+async fn undo(handover: &AddressHandOver) -> Result<String, StepFailure> {
+    handover.leaving.script(START).await?;
     Ok(format!(
         "{} can hold the virtual IP again",
-        work.leaving.name
+        handover.leaving.name
     ))
 }

@@ -103,9 +103,10 @@ pub async fn find_set(
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
     if let Some((_, error)) = damaged.into_iter().find(|(set, _)| set == name) {
         let failure = StepFailure::new(format!("the backup set {name} can't be used: {error}"));
-        return Err(match places.stores.is_empty() {
-            true => failure,
-            false => failure.hint("a store may have an intact copy: move the damaged set away, then run this command again"),
+        return Err(if places.stores.is_empty() {
+            failure
+        } else {
+            failure.hint("a store may have an intact copy: move the damaged set away, then run this command again")
         });
     }
     if let Some(set) = sets.into_iter().find(|set| set.manifest.set == name) {
@@ -114,11 +115,12 @@ pub async fn find_set(
     let mut failed: Vec<StepFailure> = Vec::new();
     for store in &places.stores {
         let brought = async {
-            match store::contains(store.as_ref(), name).await? {
-                true => store::download(store.as_ref(), name, &places.here, sink)
+            if store::contains(store.as_ref(), name).await? {
+                store::download(store.as_ref(), name, &places.here, sink)
                     .await
-                    .map(Some),
-                false => Ok(None),
+                    .map(Some)
+            } else {
+                Ok(None)
             }
         };
         match brought.await {
@@ -155,9 +157,10 @@ pub async fn fetch(
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
     let here = sets.iter().map(|set| &set.manifest.set);
     let mut here = here.chain(damaged.iter().map(|(set, _)| set));
-    match here.any(|set| set == name) {
-        true => Ok(()),
-        false => find_set(places, name, sink).await.map(drop),
+    if here.any(|set| set == name) {
+        Ok(())
+    } else {
+        find_set(places, name, sink).await.map(drop)
     }
 }
 

@@ -233,12 +233,13 @@ async fn compare(
     if begin != then.compact_revision {
         return Ok(false);
     }
-    match hash == then.hash {
-        true => Ok(true),
-        false => Err(StepFailure::new(format!(
+    if hash == then.hash {
+        Ok(true)
+    } else {
+        Err(StepFailure::new(format!(
             "the restored data differs: the hash at revision {} is {hash}, but etcd member {} had {}",
             then.revision, told.member, then.hash
-        ))),
+        )))
     }
 }
 

@@ -137,7 +137,7 @@ pub(crate) async fn collect_files(
             Err(error) => warn(&path.display().to_string(), &error.to_string()),
         }
     }
-    for plane in groups::planes(site) {
+    for plane in groups::control_plane_hosts(site) {
         if let Some(own) = files.get_mut(&plane) {
             own.extend(shared.iter().cloned());
         }

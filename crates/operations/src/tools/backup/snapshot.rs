@@ -175,11 +175,12 @@ pub(crate) fn open(
     }
     let same =
         (found.size, &found.sha256, &found.summary) == (told.size, &told.sha256, &told.summary);
-    match same {
-        true => Ok(opened),
-        false => Err(damaged(format!(
+    if same {
+        Ok(opened)
+    } else {
+        Err(damaged(format!(
             "the snapshot is valid but doesn't match the manifest: SHA-256 is {}, expected {}",
             found.sha256, told.sha256
-        ))),
+        )))
     }
 }

@@ -132,14 +132,14 @@ impl PeerImages<'_> {
             let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
             host != new_host && info.is_some_and(|info| info.architecture == self.architecture)
         };
-        let planes = groups::planes(&self.cx.site);
+        let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
         let mut usable = groups::planes_and_workers(&self.cx.site);
         usable.retain(is_usable);
         let mut read = Vec::new();
         for is_plane in [true, false] {
             let hosts = usable
                 .iter()
-                .filter(|host| planes.contains(host) == is_plane);
+                .filter(|host| control_plane_hosts.contains(host) == is_plane);
             read.extend(hosts.take(PEERS).map(|host| self.read_peer(host, is_plane)));
         }
         join_all(read).await.into_iter().flatten().collect()

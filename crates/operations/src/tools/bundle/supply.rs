@@ -200,7 +200,7 @@ async fn find_bundle(
     let name = format!("bundle{}", archive.path.display());
     Ok(Some(HostBundle {
         unpacked: copy_binary::binary_cache_dir(&cx.run).entry(name),
-        is_plane: groups::planes(&cx.site).contains(host),
+        is_plane: groups::control_plane_hosts(&cx.site).contains(host),
         archive,
         remote,
     }))

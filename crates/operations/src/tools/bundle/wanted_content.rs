@@ -54,12 +54,14 @@ impl WantedContent {
                 .map_err(|why| why.hint("or pass --to"))?
                 .to_string(),
         };
-        let images = match options.no_images {
-            true => ContainerImages::default(),
-            false => list_own_images(spec, &options.images)?,
+        let images = if options.no_images {
+            ContainerImages::default()
+        } else {
+            list_own_images(spec, &options.images)?
         };
         // Of the nodes, not of the connected machine.
-        let value = |name| (site.value)(&spec.planes[0], name).map(Option::unwrap_or_default);
+        let value =
+            |name| (site.value)(&spec.control_plane_hosts[0], name).map(Option::unwrap_or_default);
         let runtime = serde_json::from_value(value("container_runtime_packages")?);
         let runtime: Vec<String> = runtime.unwrap_or_else(|_| vec!["containerd".to_owned()]);
         Ok(Self {

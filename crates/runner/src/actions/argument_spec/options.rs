@@ -62,18 +62,20 @@ impl OptionCheck {
 
     /// Adds an error, with the level that it is about.
     fn add_error(&mut self, error: Option<String>) {
-        let level = match self.path.is_empty() {
-            true => String::new(),
-            false => format!(" found in {}", self.path.join(" -> ")),
+        let level = if self.path.is_empty() {
+            String::new()
+        } else {
+            format!(" found in {}", self.path.join(" -> "))
         };
         self.errors.extend(error.map(|error| error + &level));
     }
 
     /// The level as errors about types name it.
     fn level_in_quotes(&self, end: &str) -> String {
-        match self.path.is_empty() {
-            true => String::new(),
-            false => format!(" found in '{}'{end}", self.path.join(" -> ")),
+        if self.path.is_empty() {
+            String::new()
+        } else {
+            format!(" found in '{}'{end}", self.path.join(" -> "))
         }
     }
 
@@ -105,9 +107,10 @@ impl OptionCheck {
             let names: BTreeSet<&str> = options.keys().map(String::as_str).collect();
             let names = Vec::from_iter(names).join(", ");
             let aliases: Vec<&str> = aliases.iter().copied().collect();
-            self.supported = match aliases.is_empty() {
-                true => names,
-                false => format!("{names} ({})", aliases.join(", ")),
+            self.supported = if aliases.is_empty() {
+                names
+            } else {
+                format!("{names} ({})", aliases.join(", "))
             };
         }
     }
@@ -154,9 +157,10 @@ impl OptionCheck {
             return;
         };
         let empty = [Json::Object(JsonObject::new())];
-        let levels = match value.is_null() && is_true(&option["apply_defaults"]) {
-            true => &empty,
-            false => levels_of(value),
+        let levels = if value.is_null() && is_true(&option["apply_defaults"]) {
+            &empty
+        } else {
+            levels_of(value)
         };
         self.path.push(name.to_owned());
         for level in levels {

@@ -136,9 +136,12 @@ pub fn sort(
     for item in items.drain(..) {
         keyed.push((key(&item)?, item));
     }
-    let mut order = |one: &(Value, Value), other: &(Value, Value)| match reverse {
-        true => other.0.order(&one.0),
-        false => one.0.order(&other.0),
+    let mut order = |one: &(Value, Value), other: &(Value, Value)| {
+        if reverse {
+            other.0.order(&one.0)
+        } else {
+            one.0.order(&other.0)
+        }
     };
     let keyed = try_sort(keyed, &mut order)?;
     items.extend(keyed.into_iter().map(|(_, item)| item));

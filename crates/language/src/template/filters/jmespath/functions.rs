@@ -154,9 +154,12 @@ fn one_kind(name: &str, values: &[Value]) -> Result<(), String> {
 
 fn call_with_values(name: &str, args: &[Value]) -> FunctionResult {
     let value = &args[0];
-    let number = || match is_number(value) {
-        true => Ok(value.to_float().unwrap_or(f64::NAN)),
-        false => Err(wrong_type_message(name, value, "a number")),
+    let number = || {
+        if is_number(value) {
+            Ok(value.to_float().unwrap_or(f64::NAN))
+        } else {
+            Err(wrong_type_message(name, value, "a number"))
+        }
     };
     let whole = |found: f64| {
         num_traits::FromPrimitive::from_f64(found).map_or(Value::Float(found), Value::integer)

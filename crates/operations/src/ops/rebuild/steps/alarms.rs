@@ -11,8 +11,13 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         .sentence("disarm the alarms of former members that the snapshot holds, then write a key")
 }
 
-async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
-    let etcd = status::open_through(&[work.cx.site.host(&work.init_host).await?]).await?;
+async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
+    let etcd = status::open_through(&[rebuild_context
+        .cx
+        .site
+        .host(&rebuild_context.init_host)
+        .await?])
+    .await?;
     etcd.disarm_former_members().await?;
     etcd.check_writes().await?;
     Ok("a write has succeeded".to_owned())

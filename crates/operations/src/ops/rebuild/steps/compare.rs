@@ -18,14 +18,14 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         )
 }
 
-async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
-    let recorded = &work.contents.software;
-    let Some(usual) = recorded.get(&work.contents.source_node) else {
+async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
+    let recorded = &rebuild_context.contents.software;
+    let Some(usual) = recorded.get(&rebuild_context.contents.source_node) else {
         return Ok("the backup set has nothing to compare with".to_owned());
     };
-    let hosts = work.spec.hosts();
+    let hosts = rebuild_context.spec.hosts();
     let read = hosts.iter().map(|host| async move {
-        InstalledSoftware::read_from_host(&work.cx.site.host(host).await?).await
+        InstalledSoftware::read_from_host(&rebuild_context.cx.site.host(host).await?).await
     });
     let mut differences = BTreeMap::<String, Vec<&str>>::new();
     for (host, new) in hosts.iter().zip(try_join_all(read).await?) {
@@ -34,7 +34,8 @@ async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
         }
     }
     for (difference, hosts) in &differences {
-        work.cx
+        rebuild_context
+            .cx
             .warn(None, format!("{}: {difference}", hosts.join(", ")));
     }
     Ok(match differences.len() {

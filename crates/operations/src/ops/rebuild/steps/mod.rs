@@ -36,13 +36,16 @@ pub(crate) struct RebuildContext {
     pub(super) workloads: OnceLock<String>,
 }
 
-pub(super) fn before_init(work: &Arc<RebuildContext>) -> PlanPart {
-    bind_steps(work, [compare::step(), restore::step(&work.init_host)])
+pub(super) fn before_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(
+        rebuild_context,
+        [compare::step(), restore::step(&rebuild_context.init_host)],
+    )
 }
 
-pub(super) fn after_init(work: &Arc<RebuildContext>) -> PlanPart {
+pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
     bind_steps(
-        work,
+        rebuild_context,
         [
             alarms::step(),
             webhooks::exempt_step(),
@@ -51,15 +54,18 @@ pub(super) fn after_init(work: &Arc<RebuildContext>) -> PlanPart {
     )
 }
 
-pub(super) fn after_joins(work: &Arc<RebuildContext>) -> PlanPart {
-    bind_steps(work, [workloads::step(), webhooks::enforce_step()])
+pub(super) fn after_joins(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(
+        rebuild_context,
+        [workloads::step(), webhooks::enforce_step()],
+    )
 }
 
 fn bind_steps<const N: usize>(
-    work: &Arc<RebuildContext>,
+    rebuild_context: &Arc<RebuildContext>,
     steps: [StepDefinition<RebuildContext>; N],
 ) -> PlanPart {
-    PlanPart::from_steps(steps.map(|step| step.bind_context(work)))
+    PlanPart::from_steps(steps.map(|step| step.bind_context(rebuild_context)))
 }
 
 fn text(value: &Json) -> &str {

@@ -10,16 +10,17 @@ use kopsrun_journal::EventSink;
 use serde_json::json;
 
 pub(super) async fn warn_of_old_addresses(
-    work: &RebuildContext,
+    rebuild_context: &RebuildContext,
     kube: &KubeClient,
 ) -> Result<(), StepFailure> {
-    let old = &work.contents.cluster;
+    let old = &rebuild_context.contents.cluster;
     let host_of = |endpoint: &str| urls::host_and_port(endpoint).map(|(host, _)| host);
     let mut gone = old.addresses.clone();
     gone.extend(old.endpoint().and_then(host_of));
-    let planes = work.spec.planes.iter();
-    let current = planes.filter_map(|host| node::address(&work.cx.site, host));
-    for address in current.chain(host_of(&work.spec.endpoint.host_and_port())) {
+    let control_plane_hosts = rebuild_context.spec.control_plane_hosts.iter();
+    let current =
+        control_plane_hosts.filter_map(|host| node::address(&rebuild_context.cx.site, host));
+    for address in current.chain(host_of(&rebuild_context.spec.endpoint.host_and_port())) {
         gone.remove(&address);
     }
     gone.retain(|address| !["127.0.0.1", "localhost", "::1"].contains(&address.as_str()));
@@ -38,7 +39,7 @@ pub(super) async fn warn_of_old_addresses(
             let [namespace, name] = ["namespace", "name"].map(|key| text(&object["metadata"][key]));
             // kubeadm writes these again.
             if !["kubeadm-config", "cluster-info"].contains(&name) {
-                work.cx.warn(None, format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
+                rebuild_context.cx.warn(None, format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
             }
         }
     }

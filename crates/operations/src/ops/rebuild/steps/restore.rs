@@ -29,27 +29,30 @@ pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
 }
 
 /// The machine was empty when it got the mark of this rebuild, so data on it is from this set.
-async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
+async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
     let script = format!("cd {ETCD_DATA} && [ -s member/snap/db ] && ls; exit 0");
-    let listing = work
+    let listing = rebuild_context
         .cx
         .site
-        .host(&work.init_host)
+        .host(&rebuild_context.init_host)
         .await?
         .script(&script)
         .await?;
-    let summary = &work.contents.snapshot_manifest.summary;
+    let summary = &rebuild_context.contents.snapshot_manifest.summary;
     Ok(StepCheck::done_if(
         !listing.is_empty() && !listing.contains("restoring-"),
         format!("{} keys of revision {}", summary.keys, summary.revision),
     ))
 }
 
-async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
-    let (host, snapshot) = (&work.init_host, &work.contents.snapshot_manifest);
-    let remote = work.cx.site.host(host).await?;
+async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+    let (host, snapshot) = (
+        &rebuild_context.init_host,
+        &rebuild_context.contents.snapshot_manifest,
+    );
+    let remote = rebuild_context.cx.site.host(host).await?;
     // Its own for each run: the restore of a killed one may still be writing.
-    let staging = format!("{ETCD_DATA}/restoring-{}", work.cx.run.id());
+    let staging = format!("{ETCD_DATA}/restoring-{}", rebuild_context.cx.run.id());
     let prepare = format!(
         "set -e; install -d -m 700 {ETCD_DATA}; cd {ETCD_DATA}; rm -rf restoring-*; [ ! -e member ] || exit 0
          install -d -m 700 {}; df -Pk . | awk 'NR == 2 {{ print $4 }}'",
@@ -68,7 +71,7 @@ async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
     }
     let file = format!("{staging}/snapshot.db");
     remote
-        .send(&file, work.contents.snapshot.path(), "0600")
+        .send(&file, rebuild_context.contents.snapshot.path(), "0600")
         .await?;
     let revision = snapshot.summary.revision;
     let bump = raised_revision(revision, jiff::Timestamp::now().as_second()) - revision;
@@ -81,8 +84,8 @@ async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
             "staging={}; name={}; url={}; token={}; bump='--bump-revision={bump} --mark-compacted'\n{find}\n{RESTORE}",
             quote(&staging),
             quote(&host.to_lowercase()),
-            quote(&format!("https://{}:2380", work.init_address()?)),
-            quote(&format!("kopsrun-{}", work.cx.run.id())),
+            quote(&format!("https://{}:2380", rebuild_context.init_address()?)),
+            quote(&format!("kopsrun-{}", rebuild_context.cx.run.id())),
         );
         if remote.script(&script).await?.trim() == "restored" {
             return Ok(());

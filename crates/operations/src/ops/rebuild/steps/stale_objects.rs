@@ -28,8 +28,11 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         .sentence("delete nodes that don't come back, keep labels, taints and pod CIDRs of the others, give kube-proxy the API endpoint")
 }
 
-async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
-    let (kube, manifest) = (work.kube().await?, &work.contents.set.manifest);
+async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+    let (kube, manifest) = (
+        rebuild_context.kube().await?,
+        &rebuild_context.contents.set.manifest,
+    );
     let namespace = kube
         .object("/api/v1/namespaces/kube-system")
         .await?
@@ -42,7 +45,7 @@ async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
         return Ok(StepCheck::Blocked(
             StepFailure::new(format!(
                 "the API server on {} doesn't serve the data of {}",
-                work.init_host, manifest.set
+                rebuild_context.init_host, manifest.set
             ))
             .hint("remove the flags for etcd's location from kubeadm_cluster_configuration, then reinstall the machines"),
         ));
@@ -56,24 +59,26 @@ async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
-    let kube = work.kube().await?;
-    let staying = reset_nodes(work, &kube).await?;
-    let endpoint = format!("https://{}", work.spec.endpoint.host_and_port());
+async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+    let kube = rebuild_context.kube().await?;
+    let staying = reset_nodes(rebuild_context, &kube).await?;
+    let endpoint = format!("https://{}", rebuild_context.spec.endpoint.host_and_port());
     let proxy = "/api/v1/namespaces/kube-system/configmaps/kube-proxy";
-    work.update_object(&kube, proxy, &|map| set_server(map, &endpoint))
+    rebuild_context
+        .update_object(&kube, proxy, &|map| set_server(map, &endpoint))
         .await?;
-    work.update_object(&kube, proxy, &|map| {
-        override_proxy(map, &work.spec.proxy_overrides);
-    })
-    .await?;
+    rebuild_context
+        .update_object(&kube, proxy, &|map| {
+            override_proxy(map, &rebuild_context.spec.proxy_overrides);
+        })
+        .await?;
     for pod in kube.pods().await? {
         let Some(node) = kube::node_of(&pod) else {
             continue;
         };
         let owner = kube::controller(&pod).unwrap_or_default();
         // kubeadm finds the etcd members by their mirror pods.
-        let is_old_mirror = owner.0 == "Node" && node != work.init_host.to_lowercase();
+        let is_old_mirror = owner.0 == "Node" && node != rebuild_context.init_host.to_lowercase();
         // It may have started with the old endpoint already.
         let is_proxy = owner.0 == "DaemonSet" && owner.1 == "kube-proxy";
         if is_old_mirror || is_proxy || !staying.contains(node) {
@@ -82,15 +87,16 @@ async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
     }
     let attachments = "/apis/storage.k8s.io/v1/volumeattachments";
     for attachment in kube.objects(attachments).await?.unwrap_or_default() {
-        work.delete_object(&format!(
-            "{attachments}/{}",
-            text(&attachment["metadata"]["name"])
-        ))
-        .await?;
+        rebuild_context
+            .delete_object(&format!(
+                "{attachments}/{}",
+                text(&attachment["metadata"]["name"])
+            ))
+            .await?;
     }
-    warn_of_old_addresses(work, &kube).await?;
-    wait_for_etcd_pod(work, &kube).await?;
-    write_mark(work, &kube).await
+    warn_of_old_addresses(rebuild_context, &kube).await?;
+    wait_for_etcd_pod(rebuild_context, &kube).await?;
+    write_mark(rebuild_context, &kube).await
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -114,13 +120,13 @@ fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
 
 /// Returns the names of the nodes that stay.
 async fn reset_nodes(
-    work: &RebuildContext,
+    rebuild_context: &RebuildContext,
     kube: &KubeClient,
 ) -> Result<BTreeSet<String>, StepFailure> {
-    let mut staying = BTreeSet::from([work.init_host.to_lowercase()]);
+    let mut staying = BTreeSet::from([rebuild_context.init_host.to_lowercase()]);
     for node in kube.nodes().await? {
         let name = node::name(&node);
-        let NodeFate::Keep { takes_pods } = decide_fate(&work.spec, &node) else {
+        let NodeFate::Keep { takes_pods } = decide_fate(&rebuild_context.spec, &node) else {
             kube.delete_node(name).await?;
             continue;
         };
@@ -130,20 +136,21 @@ async fn reset_nodes(
                 taints.retain(|taint| !takes_pods || taint["key"] != PLANE_TAINT);
             }
         };
-        work.update_object(kube, &path, &untaint).await?;
+        rebuild_context.update_object(kube, &path, &untaint).await?;
         // The kubelet of the first machine runs already, and reports for itself.
         if staying.insert(name.to_owned()) {
-            work.update_object(kube, &format!("{path}/status"), &reset_status)
+            rebuild_context
+                .update_object(kube, &format!("{path}/status"), &reset_status)
                 .await?;
         }
         let spec = node.spec.clone().unwrap_or_default();
         if let Some(id) = spec.provider_id {
-            work.cx.warn(None, format!(
+            rebuild_context.cx.warn(None, format!(
                 "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
             ));
         }
         if spec.unschedulable == Some(true) {
-            work.cx.warn(
+            rebuild_context.cx.warn(
                 None,
                 format!(
                     "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
@@ -199,12 +206,15 @@ fn set_server(map: &mut Json, endpoint: &str) {
 }
 
 /// Only its kubelet can replace the first machine's mirror pod, and a webhook may have held that up.
-async fn wait_for_etcd_pod(work: &RebuildContext, kube: &KubeClient) -> Result<(), StepFailure> {
+async fn wait_for_etcd_pod(
+    rebuild_context: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<(), StepFailure> {
     let path = format!(
         "/api/v1/namespaces/kube-system/pods/etcd-{}",
-        work.init_host.to_lowercase()
+        rebuild_context.init_host.to_lowercase()
     );
-    let url = format!("https://{}:", work.init_address()?);
+    let url = format!("https://{}:", rebuild_context.init_address()?);
     let look = async || {
         let pod = kube.object(&path).await?.unwrap_or_default();
         let urls =
@@ -217,27 +227,38 @@ async fn wait_for_etcd_pod(work: &RebuildContext, kube: &KubeClient) -> Result<(
     let late = |_| {
         StepFailure::new(format!(
             "the kubelet on {} has not registered the etcd pod",
-            work.init_host
+            rebuild_context.init_host
         ))
         .hint("check the log on the machine: journalctl -u kubelet")
     };
-    work.cx
+    rebuild_context
+        .cx
         .wait()
         .until("the etcd pod to register", MIRROR_POD, look, late)
         .await
 }
 
-async fn write_mark(work: &RebuildContext, kube: &KubeClient) -> Result<(), StepFailure> {
+async fn write_mark(
+    rebuild_context: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<(), StepFailure> {
     // That of an earlier rebuild is in the data.
     let earlier = kube.config_map("kube-system", MARK).await?;
     let exists = earlier.is_some();
     let mut map: ConfigMap = earlier.unwrap_or_default();
     map.metadata.namespace = Some("kube-system".to_owned());
     map.metadata.name = Some(MARK.to_owned());
-    map.data = Some([("set".to_owned(), work.contents.set.manifest.set.clone())].into());
-    match exists {
-        true => kube.replace_config_map(&map).await?,
-        false => kube.create_config_map(&map).await?,
+    map.data = Some(
+        [(
+            "set".to_owned(),
+            rebuild_context.contents.set.manifest.set.clone(),
+        )]
+        .into(),
+    );
+    if exists {
+        kube.replace_config_map(&map).await?
+    } else {
+        kube.create_config_map(&map).await?
     };
     Ok(())
 }

@@ -41,8 +41,8 @@ async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, S
 }
 
 /// Of all webhooks, and of those with the condition.
-async fn count_webhooks(work: &RebuildContext) -> Result<(usize, usize), StepFailure> {
-    let all = list_configurations(&work.kube().await?).await?;
+async fn count_webhooks(rebuild_context: &RebuildContext) -> Result<(usize, usize), StepFailure> {
+    let all = list_configurations(&rebuild_context.kube().await?).await?;
     let webhooks = || {
         all.iter()
             .flat_map(|(_, object)| items(&object["webhooks"]))
@@ -52,18 +52,18 @@ async fn count_webhooks(work: &RebuildContext) -> Result<(usize, usize), StepFai
     Ok((webhooks().count(), webhooks().filter(is_exempt).count()))
 }
 
-async fn check_exempt(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
-    let (all, exempt) = count_webhooks(work).await?;
+async fn check_exempt(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+    let (all, exempt) = count_webhooks(rebuild_context).await?;
     Ok(StepCheck::done_if(exempt == all, count_of(all, "webhook")))
 }
 
-async fn check_enforced(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
-    let (all, exempt) = count_webhooks(work).await?;
+async fn check_enforced(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+    let (all, exempt) = count_webhooks(rebuild_context).await?;
     Ok(StepCheck::done_if(exempt == 0, count_of(all, "webhook")))
 }
 
-async fn add_conditions(work: &RebuildContext) -> Result<(), StepFailure> {
-    let kube = work.kube().await?;
+async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+    let kube = rebuild_context.kube().await?;
     let all = list_configurations(&kube).await?;
     let daemon_sets = kube
         .objects("/apis/apps/v1/daemonsets")
@@ -74,18 +74,20 @@ async fn add_conditions(work: &RebuildContext) -> Result<(), StepFailure> {
         .flat_map(|(_, object)| items(&object["webhooks"]));
     let expression = build_expression(&system_namespaces(webhooks, &daemon_sets));
     for (path, _) in &all {
-        work.update_object(&kube, path, &|object| {
-            set_condition(object, Some(&expression));
-        })
-        .await?;
+        rebuild_context
+            .update_object(&kube, path, &|object| {
+                set_condition(object, Some(&expression));
+            })
+            .await?;
     }
     Ok(())
 }
 
-async fn remove_conditions(work: &RebuildContext) -> Result<(), StepFailure> {
-    let kube = work.kube().await?;
+async fn remove_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+    let kube = rebuild_context.kube().await?;
     for (path, _) in list_configurations(&kube).await? {
-        work.update_object(&kube, &path, &|object| set_condition(object, None))
+        rebuild_context
+            .update_object(&kube, &path, &|object| set_condition(object, None))
             .await?;
     }
     Ok(())

@@ -74,8 +74,11 @@ fn measure_progress(pods: &[Json], owners: &[Json], taken: Timestamp) -> Workloa
     progress
 }
 
-async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
-    let (kube, mut wait) = (work.kube().await?, work.cx.wait().begin("pods"));
+async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
+    let (kube, mut wait) = (
+        rebuild_context.kube().await?,
+        rebuild_context.cx.wait().begin("pods"),
+    );
     let progress = loop {
         let pods = kube.objects("/api/v1/pods").await?.unwrap_or_default();
         let mut owners = kube
@@ -87,8 +90,9 @@ async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
                 .await?
                 .unwrap_or_default(),
         );
-        let progress = measure_progress(&pods, &owners, work.contents.set.manifest.taken);
-        if progress.starting.is_empty() || wait.elapsed() > work.workload_timeout {
+        let progress =
+            measure_progress(&pods, &owners, rebuild_context.contents.set.manifest.taken);
+        if progress.starting.is_empty() || wait.elapsed() > rebuild_context.workload_timeout {
             break progress;
         }
         let reason = format!(
@@ -103,20 +107,23 @@ async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
         (&progress.unschedulable, "no node has room or fits"),
     ] {
         if !pods.is_empty() {
-            work.cx.warn(None, format!("{state}: {}", list_some(pods)));
+            rebuild_context
+                .cx
+                .warn(None, format!("{state}: {}", list_some(pods)));
         }
     }
-    for difference in
-        differences::compare_images(&work.contents.images, &record::read_images(&kube).await?)
-    {
-        work.cx.warn(None, difference);
+    for difference in differences::compare_images(
+        &rebuild_context.contents.images,
+        &record::read_images(&kube).await?,
+    ) {
+        rebuild_context.cx.warn(None, difference);
     }
     let ready = format!("{} Ready", count_of(progress.ready, "pod"));
     let summary = match progress.starting.len() + progress.unschedulable.len() {
         0 => ready,
         others => format!("{ready}, {others} NOT Ready"),
     };
-    Ok(work.workloads.get_or_init(|| summary).clone())
+    Ok(rebuild_context.workloads.get_or_init(|| summary).clone())
 }
 
 fn list_some(names: &[String]) -> String {

@@ -23,8 +23,8 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 type NodeRenewal = (Arc<RenewContext>, String);
 
-pub(in crate::ops::renew_certs) fn step(work: &Arc<RenewContext>, host: &str) -> SharedStep {
-    let readers = match work.kubelet_target(host) {
+pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>, host: &str) -> SharedStep {
+    let readers = match renewal.kubelet_target(host) {
         Some(_) => "the kubelet and other components",
         None => "control-plane components",
     };
@@ -34,32 +34,32 @@ pub(in crate::ops::renew_certs) fn step(work: &Arc<RenewContext>, host: &str) ->
             "back up the old files on {host}, install the new ones, restart {readers} that use them, and check health"
         ))
         .undo(undo)
-        .bind_context(&Arc::new((Arc::clone(work), host.to_owned())))
+        .bind_context(&Arc::new((Arc::clone(renewal), host.to_owned())))
 }
 
-async fn check((work, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
-    if work.needs_kubelet_restart(host).await || work.unfinished_on(host).await?.is_some() {
+async fn check((renewal, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
+    if renewal.needs_kubelet_restart(host).await || renewal.unfinished_on(host).await?.is_some() {
         return Ok(StepCheck::Needed);
     }
-    let files = count_of(work.places(host).count(), "file");
-    let health = work.health.gate(&work.cx, false).await?;
+    let files = count_of(renewal.places(host).count(), "file");
+    let health = renewal.health.gate(&renewal.cx, false).await?;
     Ok(StepCheck::Done(format!("{files} renewed; {health}")))
 }
 
-async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
-    let remote = work.remote(host)?;
+async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
+    let remote = renewal.remote(host)?;
     // All of them before the first is written: what can't be signed changes nothing.
     let mut new = Vec::new();
-    for (target, place) in work.places(host) {
-        new.push((place, work.successor(target).await?));
+    for (target, place) in renewal.places(host) {
+        new.push((place, renewal.successor(target).await?));
     }
-    work.health.gate(&work.cx, false).await?;
-    work.cx.check_cancelled()?;
+    renewal.health.gate(&renewal.cx, false).await?;
+    renewal.cx.check_cancelled()?;
     for (place, new) in &new {
-        install(work, remote, place, new).await?;
+        install(renewal, remote, place, new).await?;
     }
-    work.restart_kubelet(host).await?;
-    let look = || async { Ok(work.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
+    renewal.restart_kubelet(host).await?;
+    let look = || async { Ok(renewal.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
     let late = |url| {
         StepFailure::new(format!(
             "{host}: {url} still serves the old certificate {} s after the new one was installed",
@@ -67,7 +67,8 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
         ))
         .hint("etcd reloads certificates for every connection: check that it uses the files in its configuration")
     };
-    work.cx
+    renewal
+        .cx
         .wait()
         .uninterruptible()
         .until(
@@ -77,28 +78,29 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
             late,
         )
         .await?;
-    let paths = work.paths(host);
+    let paths = renewal.paths(host);
     let old = processes::find_stale_processes(remote, &read_machine(remote).await?, &paths).await?;
     if !old.is_empty() {
         let names: Vec<&str> = old.iter().map(|old| old.kind.program()).collect();
-        work.cx
+        renewal
+            .cx
             .inform(Some(host), format!("restarting {}", names.join(", ")));
         processes::restart(remote, &paths).await?;
     }
-    if !work.health.comes_later() {
-        work.wait_for_control_plane(host).await?;
+    if !renewal.health.comes_later() {
+        renewal.wait_for_control_plane(host).await?;
     }
-    work.health.gate(&work.cx, false).await.map(drop)
+    renewal.health.gate(&renewal.cx, false).await.map(drop)
 }
 
 /// One file: the old one is kept beside, the new one takes its place by a rename.
 async fn install(
-    work: &RenewContext,
+    renewal: &RenewContext,
     remote: &RemoteHost,
     place: &CertificateLocation,
     new: &IssuedCertificate,
 ) -> Result<(), StepFailure> {
-    let content = work.content(place).await?;
+    let content = renewal.content(place).await?;
     let there = certificate(content.expose());
     if there.as_ref() == Some(new) {
         return Ok(());
@@ -112,7 +114,7 @@ async fn install(
         ))
         .hint("find out what else renews certificates on this host, then run this command again"));
     };
-    let (path, before) = (quote(&place.path), quote(&backup_path(work, place)));
+    let (path, before) = (quote(&place.path), quote(&backup_path(renewal, place)));
     let save = format!("{COPY_WHOLE}\n[ -s {before} ] || copy_whole {path} {before}");
     remote.script(&save).await?;
     let [mode, owner, group] = &place.rights;
@@ -122,26 +124,26 @@ async fn install(
     Ok(())
 }
 
-fn backup_path(work: &RenewContext, place: &CertificateLocation) -> String {
-    format!("{}{BEFORE}{}", place.path, work.cx.run.id())
+fn backup_path(renewal: &RenewContext, place: &CertificateLocation) -> String {
+    format!("{}{BEFORE}{}", place.path, renewal.cx.run.id())
 }
 
 /// Old certificates come back, unless the new ones serve: those stay.
-async fn undo(renewal: &NodeRenewal) -> Result<String, StepFailure> {
-    if let Ok(StepCheck::Done(_)) = check(renewal).await {
+async fn undo(node_renewal: &NodeRenewal) -> Result<String, StepFailure> {
+    if let Ok(StepCheck::Done(_)) = check(node_renewal).await {
         return Ok("the new certificates work and are kept".to_owned());
     }
-    let (work, host) = renewal;
-    let remote = work.remote(host)?;
+    let (renewal, host) = node_renewal;
+    let remote = renewal.remote(host)?;
     let mut count = 0;
-    for (_, place) in work.places(host) {
+    for (_, place) in renewal.places(host) {
         // Only what this renewal has written.
-        let content = work.content(place).await?;
-        if !certificate(content.expose()).is_some_and(|issued| work.is_new(&issued)) {
+        let content = renewal.content(place).await?;
+        if !certificate(content.expose()).is_some_and(|issued| renewal.is_new(&issued)) {
             continue;
         }
         // A rename needs no free space.
-        let (path, before) = (quote(&place.path), quote(&backup_path(work, place)));
+        let (path, before) = (quote(&place.path), quote(&backup_path(renewal, place)));
         let restore =
             format!("[ ! -s {before} ] || {{ mv -fT -- {before} {path} && echo restored; }}");
         count += usize::from(remote.script(&restore).await?.trim() == "restored");

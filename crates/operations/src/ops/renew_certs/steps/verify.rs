@@ -11,36 +11,44 @@ use std::time::Duration;
 const SETTLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(in crate::ops::renew_certs) fn step(work: &Arc<RenewContext>) -> SharedStep {
+pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>) -> SharedStep {
     StepDefinition::once("verify", run)
         .title("Verify all certificates and the cluster")
         .sentence("check that every file and port has its new certificate and that etcd is healthy")
-        .bind_context(work)
+        .bind_context(renewal)
 }
 
-async fn run(work: &RenewContext) -> Result<String, StepFailure> {
-    for host in &work.hosts {
-        let look = || async { Ok(work.unfinished_on(host).await?.map_or(Ok(()), Err)) };
+async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
+    for host in &renewal.hosts {
+        let look = || async { Ok(renewal.unfinished_on(host).await?.map_or(Ok(()), Err)) };
         let late = |why| StepFailure::new(format!("{host}: {why}"));
-        work.cx
+        renewal
+            .cx
             .wait()
             .until(host, (PAUSE, SETTLE), look, late)
             .await?;
     }
-    let health = work.health.gate(&work.cx, true).await?;
-    for host in &work.hosts {
-        work.wait_for_control_plane(host).await?;
+    let health = renewal.health.gate(&renewal.cx, true).await?;
+    for host in &renewal.hosts {
+        renewal.wait_for_control_plane(host).await?;
     }
-    for host in &work.hosts {
-        work.wait_for_kubelet(host).await?;
+    for host in &renewal.hosts {
+        renewal.wait_for_kubelet(host).await?;
     }
-    let files: usize = work.targets.iter().map(|target| target.places.len()).sum();
-    let ends = work.targets.iter().map(|target| match target.made {
-        true => target.issued.not_after,
-        false => target.not_after,
+    let files: usize = renewal
+        .targets
+        .iter()
+        .map(|target| target.places.len())
+        .sum();
+    let ends = renewal.targets.iter().map(|target| {
+        if target.made {
+            target.issued.not_after
+        } else {
+            target.not_after
+        }
     });
     let first = ends.min().unwrap_or_default();
-    let first = match &work.first_remaining {
+    let first = match &renewal.first_remaining {
         Some((end, whose)) if *end < first => {
             format!("{} ({whose}, not renewed)", end.strftime("%F"))
         }
@@ -48,9 +56,9 @@ async fn run(work: &RenewContext) -> Result<String, StepFailure> {
     };
     let sentence = format!(
         "renewed {} in {} on {}, the first expires on {first}; {health}",
-        count_of(work.targets.len(), "certificate"),
+        count_of(renewal.targets.len(), "certificate"),
         count_of(files, "file"),
-        count_of(work.hosts.len(), "host"),
+        count_of(renewal.hosts.len(), "host"),
     );
-    Ok(work.done.get_or_init(|| sentence).clone())
+    Ok(renewal.done.get_or_init(|| sentence).clone())
 }

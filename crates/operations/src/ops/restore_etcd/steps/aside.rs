@@ -17,8 +17,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .undo(undo)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let left = work.unrestored_hosts().await?;
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let left = restore.unrestored_hosts().await?;
     Ok(
         match left.iter().find(|(_, data)| *data != DataDirState::None) {
             Some(_) => StepCheck::Needed,
@@ -27,29 +27,30 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     )
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    work.must_be_stopped().await?;
-    let behind = work.unrestored_hosts().await?;
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    restore.must_be_stopped().await?;
+    let behind = restore.unrestored_hosts().await?;
     let old = behind
         .into_iter()
         .filter(|(_, data)| *data != DataDirState::None);
-    work.parts_on(old.map(|(host, _)| host).collect(), "aside")
+    restore
+        .parts_on(old.map(|(host, _)| host).collect(), "aside")
         .await
 }
 
 /// Whatever lies in their place makes room for the data that were there, and is kept.
-async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
-    work.must_be_stopped().await?;
-    let all = join_all(work.hosts.iter().map(|host| put_back(work, host))).await;
+async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
+    restore.must_be_stopped().await?;
+    let all = join_all(restore.hosts.iter().map(|host| put_back(restore, host))).await;
     all.into_iter().collect::<Result<(), _>>()?;
     Ok("the old data is back in place".to_owned())
 }
 
 /// A host that had no data doesn't keep the restored ones either: they would pass for the newest of the cluster.
-async fn put_back(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn put_back(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let data = host.data_now().await?;
-    let is_restored = work.intent.is_restored_member(host.place(), data);
-    let mut all = work.vars(host)?;
+    let is_restored = restore.intent.is_restored_member(host.place(), data);
+    let mut all = restore.vars(host)?;
     all.extend(vars([("etcd_is_restored", is_restored.into())]));
-    work.parts().run(&host.remote.name, "back", all).await
+    restore.parts().run(&host.remote.name, "back", all).await
 }

@@ -16,9 +16,9 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 /// A set of the new cluster.
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let id = format!("{:x}", work.intent.cluster_id());
-    let found = kopsrun_backup::list(&work.cx.site.backups)?.sets;
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let id = format!("{:x}", restore.intent.cluster_id());
+    let found = kopsrun_backup::list(&restore.cx.site.backups)?.sets;
     let of_it = |set: &BackupSet| {
         let snapshot = set.manifest.snapshot.as_ref();
         snapshot.is_some_and(|s| s.cluster_id == id)
@@ -32,10 +32,10 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let seal = sets::safety_set::choose_encryption(&work.cx.site, &work.cx)?;
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    let seal = sets::safety_set::choose_encryption(&restore.cx.site, &restore.cx)?;
     let create = sets::CreateBackupOptions {
-        hosts: work
+        hosts: restore
             .hosts
             .iter()
             .map(|host| host.remote.name.clone())
@@ -43,9 +43,9 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         more: Vec::new(),
         seal,
     };
-    let set = sets::create(&work.cx.site, &create, &work.cx).await?;
-    if let Err(why) = drill::drill(&work.cx.site, &set, &work.programs, &work.cx).await {
-        work.note(
+    let set = sets::create(&restore.cx.site, &create, &restore.cx).await?;
+    if let Err(why) = drill::drill(&restore.cx.site, &set, &restore.programs, &restore.cx).await {
+        restore.note(
             MessageLevel::Warning,
             format!("{} is not verified: {}", set.manifest.set, why.message),
         );

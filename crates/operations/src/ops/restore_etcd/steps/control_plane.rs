@@ -14,11 +14,11 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    member_host::check_control_plane(&work.all_remotes()).await
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    member_host::check_control_plane(&restore.all_remotes()).await
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    work.run_part_everywhere("control-plane").await?;
-    supervise::start_control_planes(&work.all_remotes(), work.cx.wait()).await
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    restore.run_part_everywhere("control-plane").await?;
+    supervise::start_control_planes(&restore.all_remotes(), restore.cx.wait()).await
 }

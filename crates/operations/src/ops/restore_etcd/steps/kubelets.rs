@@ -22,11 +22,16 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 /// They watch from a revision of the cluster that is gone. Nothing else tells them that: all nodes would be ready, and new pods
 /// wait for ever.
-async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
-    let mut names = groups::planes_and_workers(&work.cx.site);
-    names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
+async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
+    let mut names = groups::planes_and_workers(&restore.cx.site);
+    names.extend(restore.hosts.iter().map(|host| host.remote.name.clone()));
     let restart = names.iter().map(async |name| {
-        let remote = work.cx.site.host(name).await.map_err(StepFailure::from)?;
+        let remote = restore
+            .cx
+            .site
+            .host(name)
+            .await
+            .map_err(StepFailure::from)?;
         let machine = read_machine(&remote).await?;
         let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
             return Ok(false);
@@ -40,7 +45,7 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
         match restarted {
             Ok(restarted) => count += usize::from(restarted),
             // One broken node mustn't keep the cluster from its members and its backup.
-            Err(why) => work.note(
+            Err(why) => restore.note(
                 MessageLevel::Warning,
                 format!(
                     "{name}: kubelet or kube-proxy was not restarted ({}). The node may miss new pods and Services. Restart kube-proxy (or delete its pod), then: systemctl restart kubelet",
@@ -49,9 +54,9 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
             ),
         }
     }
-    let strangers = nodes_outside_inventory(work).await;
+    let strangers = nodes_outside_inventory(restore).await;
     if !strangers.is_empty() {
-        work.note(
+        restore.note(
             MessageLevel::Warning,
             format!(
                 "restart kubelet and kube-proxy yourself on these nodes, which are not in the inventory: {}",
@@ -80,14 +85,14 @@ async fn restart_proxy(remote: &RemoteHost, machine: &MachineModel) -> Result<()
 }
 
 /// Such as those of an autoscaler.
-async fn nodes_outside_inventory(work: &RestoreContext) -> Vec<String> {
-    let Ok(Some(kube)) = node::open_if_there(&work.cx.site).await else {
+async fn nodes_outside_inventory(restore: &RestoreContext) -> Vec<String> {
+    let Ok(Some(kube)) = node::open_if_there(&restore.cx.site).await else {
         return Vec::new();
     };
     let nodes = kube.nodes().await.unwrap_or_default();
-    let hosts = groups::planes_and_workers(&work.cx.site).into_iter();
+    let hosts = groups::planes_and_workers(&restore.cx.site).into_iter();
     let known: BTreeSet<&str> = hosts
-        .filter_map(|host| node::find(&work.cx.site, &nodes, &host))
+        .filter_map(|host| node::find(&restore.cx.site, &nodes, &host))
         .map(node::name)
         .collect();
     let all = nodes.iter().map(node::name);

@@ -16,7 +16,7 @@ use crate::engine::SharedStep;
 use std::sync::Arc;
 
 /// In their order. Once the restored cluster serves, no data are touched any more.
-pub(super) fn steps(work: &Arc<RestoreContext>) -> Vec<SharedStep> {
+pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
     let data = [
         stop::step(),
         prepare::step(),
@@ -31,6 +31,6 @@ pub(super) fn steps(work: &Arc<RestoreContext>) -> Vec<SharedStep> {
         kubelets::step(),
         backup::step(),
     ];
-    let all = data.into_iter().filter(|_| !work.running).chain(cluster);
-    all.map(|step| step.bind_context(work)).collect()
+    let all = data.into_iter().filter(|_| !restore.running).chain(cluster);
+    all.map(|step| step.bind_context(restore)).collect()
 }

@@ -21,8 +21,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let hosts = hosts_to_prepare(work).await?;
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let hosts = hosts_to_prepare(restore).await?;
     if hosts.is_empty() {
         return Ok(StepCheck::Done(
             "all hosts already have the restored data".to_owned(),
@@ -30,7 +30,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     }
     for host in hosts {
         if let Some(what) = missing_prerequisite(host).await? {
-            work.note(
+            restore.note(
                 MessageLevel::Info,
                 format!("{} lacks {what}", host.remote.name),
             );
@@ -43,9 +43,9 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 /// The machine, then what the set holds of it.
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let mut lacking = Vec::new();
-    for host in hosts_to_prepare(work).await? {
+    for host in hosts_to_prepare(restore).await? {
         if missing_prerequisite(host).await?.is_some() {
             lacking.push(host);
         }
@@ -53,15 +53,15 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     for host in &lacking {
         // Certificates that are there may be newer than those of the set.
         if host.bare || lacks_certificates(host).await? {
-            files_of_set(work, host).await?;
+            files_of_set(restore, host).await?;
         }
     }
-    work.parts_on(lacking, "prepare").await
+    restore.parts_on(lacking, "prepare").await
 }
 
 /// A host with the new data was prepared before. If it got the program that restores once more, nothing would remove that again.
-async fn hosts_to_prepare(work: &RestoreContext) -> Result<Vec<&RestoreHost>, StepFailure> {
-    let unrestored = work.unrestored_hosts().await?;
+async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>, StepFailure> {
+    let unrestored = restore.unrestored_hosts().await?;
     Ok(unrestored.into_iter().map(|(host, _)| host).collect())
 }
 
@@ -117,15 +117,15 @@ async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
 }
 
 /// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
-async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn files_of_set(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let name = &host.remote.name;
-    let Some(archive) = work.set.manifest.member_archive(name) else {
+    let Some(archive) = restore.set.manifest.member_archive(name) else {
         return Err(StepFailure::new(format!(
             "{name} lacks certificates, and backup set {} has no archive of it",
-            work.set.manifest.set
+            restore.set.manifest.set
         )));
     };
-    work.run_playbook_tag(host, "prepare").await?;
+    restore.run_playbook_tag(host, "prepare").await?;
     let mut only: Vec<String> = kopsrun_backup::PATHS
         .iter()
         .map(|&p| p.to_owned())
@@ -149,10 +149,10 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
         api_server_files: false,
         // Whose set it is was judged before, by more than the authority.
         force_ca: true,
-        keys: work.cx.site.backup_keys.clone(),
+        keys: restore.cx.site.backup_keys.clone(),
     };
     let written = kopsrun_backup::restore(
-        &work.set,
+        &restore.set,
         &host.remote,
         &BTreeMap::new(),
         &options,
@@ -160,7 +160,7 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
     )
     .await
     .map_err(|halfway| StepFailure::from(halfway.error))?;
-    work.note(
+    restore.note(
         MessageLevel::Info,
         format!(
             "restored {} from the backup set to {name}",

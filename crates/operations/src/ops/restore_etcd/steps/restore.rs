@@ -11,22 +11,24 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.unrestored_hosts().await?.is_empty() {
-        true => StepCheck::Done(format!(
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    Ok(if restore.unrestored_hosts().await?.is_empty() {
+        StepCheck::Done(format!(
             "data of cluster {:x} in place",
-            work.intent.cluster_id()
-        )),
-        false => StepCheck::Needed,
+            restore.intent.cluster_id()
+        ))
+    } else {
+        StepCheck::Needed
     })
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    work.must_be_stopped().await?;
-    let behind = work.unrestored_hosts().await?;
-    work.parts_on(
-        behind.into_iter().map(|(host, _)| host).collect(),
-        "restore",
-    )
-    .await
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    restore.must_be_stopped().await?;
+    let behind = restore.unrestored_hosts().await?;
+    restore
+        .parts_on(
+            behind.into_iter().map(|(host, _)| host).collect(),
+            "restore",
+        )
+        .await
 }

@@ -14,27 +14,28 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let etcd = work.etcd().await?;
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let etcd = restore.etcd().await?;
     let revision = etcd.revision().await?;
-    if revision < work.intent.revision {
-        return match work.intent.bump {
+    if revision < restore.intent.revision {
+        return match restore.intent.bump {
             Some(_) => Err(StepFailure::new(format!(
                 "the revision is {revision}, but the restore tool should have raised it to {}",
-                work.intent.revision
+                restore.intent.revision
             ))),
             None => Ok(StepCheck::Needed),
         };
     }
-    let past = set_revision(work);
-    Ok(match etcd.is_compacted(past).await? {
-        true => StepCheck::Done(format!("revision {revision}, revision {past} is compacted")),
-        false => StepCheck::Needed,
+    let past = set_revision(restore);
+    Ok(if etcd.is_compacted(past).await? {
+        StepCheck::Done(format!("revision {revision}, revision {past} is compacted"))
+    } else {
+        StepCheck::Needed
     })
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let etcd = work.etcd().await?;
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    let etcd = restore.etcd().await?;
     let told = std::sync::Mutex::new(Instant::now());
     let progress = |done: u64, total: u64| {
         let mut told = told
@@ -42,7 +43,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         if told.elapsed() > PAUSE {
             *told = Instant::now();
-            work.cx.emit(RunEvent::Progress {
+            restore.cx.emit(RunEvent::Progress {
                 step: Some("revision".to_owned()),
                 text: format!("{done} of {total} writes"),
                 done: Some(done),
@@ -50,14 +51,15 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             });
         }
     };
-    if etcd.revision().await? < work.intent.revision {
-        etcd.raise_revision(work.intent.revision, &progress).await?;
+    if etcd.revision().await? < restore.intent.revision {
+        etcd.raise_revision(restore.intent.revision, &progress)
+            .await?;
     }
     // The last revision itself stays: etcd 3.4 gives no hash of data that are compacted to their end.
-    Ok(etcd.compact(work.intent.revision - 1).await?)
+    Ok(etcd.compact(restore.intent.revision - 1).await?)
 }
 
-fn set_revision(work: &RestoreContext) -> i64 {
-    let snapshot = work.set.manifest.snapshot.as_ref();
+fn set_revision(restore: &RestoreContext) -> i64 {
+    let snapshot = restore.set.manifest.snapshot.as_ref();
     snapshot.map_or(0, |s| s.summary.revision)
 }

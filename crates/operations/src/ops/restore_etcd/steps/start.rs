@@ -20,8 +20,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .point_of_no_return()
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let members = work.members();
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let members = restore.members();
     let running = members.iter().copied().map(RestoreHost::may_run_etcd);
     let running = try_join_all(running).await?;
     if running.contains(&false) {
@@ -29,16 +29,16 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     }
     let healthy = format!("{} healthy", count_of(members.len(), "member"));
     Ok(StepCheck::done_if(
-        work.view_if_formed().await.is_ok(),
+        restore.view_if_formed().await.is_ok(),
         healthy,
     ))
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     // Together: none of them is ready before there is a majority.
-    work.parts_on(work.members(), "start").await?;
+    restore.parts_on(restore.members(), "start").await?;
     let look = async || {
-        let Err(why) = work.view_if_formed().await else {
+        let Err(why) = restore.view_if_formed().await else {
             return Ok(Ok(()));
         };
         Ok(Err(why))
@@ -48,9 +48,10 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             "the etcd cluster didn't form within {} s: {why}",
             FORMING.as_secs()
         ))
-        .hint(work.advice())
+        .hint(restore.advice())
     };
-    work.cx
+    restore
+        .cx
         .wait()
         .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
         .await

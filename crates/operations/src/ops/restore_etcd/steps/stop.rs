@@ -23,34 +23,35 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 /// Who runs that has to be stopped: everybody, until all data are the new cluster's.
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    if work.unrestored_hosts().await?.is_empty() {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    if restore.unrestored_hosts().await?.is_empty() {
         return Ok(StepCheck::Done(
             "all hosts already have the restored data".to_owned(),
         ));
     }
-    Ok(match work.still_running().await? {
+    Ok(match restore.still_running().await? {
         Some(_) => StepCheck::Needed,
         None => StepCheck::Done("no process runs, no port answers".to_owned()),
     })
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    work.run_part_everywhere("stop").await?;
-    let remotes = work.all_remotes();
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    restore.run_part_everywhere("stop").await?;
+    let remotes = restore.all_remotes();
     let look = async || {
         try_join_all(remotes.iter().map(|remote| async move {
             supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
         }))
         .await?;
-        Ok(work.still_running().await?.map_or(Ok(()), Err))
+        Ok(restore.still_running().await?.map_or(Ok(()), Err))
     };
     let late = |who| {
         StepFailure::new(format!("{who} {} s after it was stopped", ENDING.as_secs()))
             .hint("stop it manually: two clusters at the same address destroy each other's data")
-            .hint(work.advice())
+            .hint(restore.advice())
     };
-    work.cx
+    restore
+        .cx
         .wait()
         .until(
             "etcd and the control plane to stop",
@@ -62,21 +63,21 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
 }
 
 /// Start again what ran; only with the old data in place.
-async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
-    let data = try_join_all(work.hosts.iter().map(RestoreHost::data_now)).await?;
-    let old: Vec<&RestoreHost> = work
+async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
+    let data = try_join_all(restore.hosts.iter().map(RestoreHost::data_now)).await?;
+    let old: Vec<&RestoreHost> = restore
         .hosts
         .iter()
         .zip(data)
         .filter(|(host, data)| {
             matches!(data, DataDirState::Of(_))
-                && !work.intent.is_restored_member(host.place(), *data)
+                && !restore.intent.is_restored_member(host.place(), *data)
         })
         .map(|(host, _)| host)
         .collect();
     let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
     let told = format!("etcd started again on: {}", names.join(", "));
-    work.parts_on(old, "start").await?;
-    work.run_part_everywhere("control-plane").await?;
+    restore.parts_on(old, "start").await?;
+    restore.run_part_everywhere("control-plane").await?;
     Ok(told)
 }

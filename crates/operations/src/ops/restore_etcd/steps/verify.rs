@@ -16,13 +16,13 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let told = work.verified.get();
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let told = restore.verified.get();
     Ok(told.cloned().map_or(StepCheck::Needed, StepCheck::Done))
 }
 
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let (etcd, view) = work.view_if_formed().await.map_err(StepFailure::new)?;
+async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+    let (etcd, view) = restore.view_if_formed().await.map_err(StepFailure::new)?;
     etcd.disarm_former_members().await?;
     let healthy = view.members.iter().filter(|seen| seen.healthy());
     let members: Vec<_> = healthy.map(|seen| seen.member.clone()).collect();
@@ -33,7 +33,12 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         )));
     }
     let (_, keys) = etcd.count().await?;
-    let wanted = work.set.manifest.snapshot.as_ref().map(|s| s.summary.keys);
+    let wanted = restore
+        .set
+        .manifest
+        .snapshot
+        .as_ref()
+        .map(|s| s.summary.keys);
     let sentence = format!(
         "{} with the same {} at revision {revision} (the backup has {})",
         count_of(members.len(), "member"),
@@ -41,32 +46,33 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         wanted.unwrap_or_default()
     );
     // Nobody but kopsrun has written since, unless a try before this one has started it.
-    if !work.running && wanted.is_some_and(|wanted| keys < wanted) {
+    if !restore.running && wanted.is_some_and(|wanted| keys < wanted) {
         return Err(StepFailure::new(sentence));
     }
-    remember(work, &view)?;
+    remember(restore, &view)?;
     etcd.check_writes().await?;
-    work.verified.get_or_init(|| sentence);
+    restore.verified.get_or_init(|| sentence);
     Ok(())
 }
 
 /// The cluster has a new id from now on, and its sets from before are still its own.
-fn remember(work: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure> {
+fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure> {
     let id = format!("{:x}", view.cluster_id);
-    let manifest = &work.set.manifest;
+    let manifest = &restore.set.manifest;
     // What was seen of it since an earlier try is newer than the set.
-    let seen = work.known.as_ref().map(|seen| &seen.fingerprint);
+    let seen = restore.known.as_ref().map(|seen| &seen.fingerprint);
     let seen = seen.filter(|print| print.etcd_cluster_id == id);
     let print = seen.or(manifest.cluster.as_ref());
     let mut fingerprint = print.cloned().unwrap_or_default();
     fingerprint.etcd_cluster_id.clone_from(&id);
-    let mut earlier = work
+    let mut earlier = restore
         .known
         .as_ref()
         .map(|seen| seen.earlier.clone())
         .unwrap_or_default();
     earlier.extend(
-        work.known
+        restore
+            .known
             .iter()
             .map(|s| s.fingerprint.etcd_cluster_id.clone()),
     );
@@ -80,7 +86,7 @@ fn remember(work: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure
         revision: status().map(|s| s.revision).max().unwrap_or_default(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
     };
-    let mut known = KnownClusters::read(&work.cx.site.backups)?;
-    known.0.insert(work.cx.site.cluster.clone(), now);
-    Ok(known.write(&work.cx.site.backups)?)
+    let mut known = KnownClusters::read(&restore.cx.site.backups)?;
+    known.0.insert(restore.cx.site.cluster.clone(), now);
+    Ok(known.write(&restore.cx.site.backups)?)
 }

@@ -13,13 +13,22 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
         .sentence("start stopped control-plane components and wait until every API server is ready")
 }
 
-async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
-    member_host::check_control_plane(&member_host::all_remotes(&work.hosts, &work.planes)).await
+async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    member_host::check_control_plane(&member_host::all_remotes(
+        &startup.hosts,
+        &startup.control_plane_hosts,
+    ))
+    .await
 }
 
-async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
-    work.parts("control-plane").await?;
-    separate_planes::run_part(work.step_file(), &work.planes, "control-plane").await?;
-    let remotes = member_host::all_remotes(&work.hosts, &work.planes);
-    supervise::start_control_planes(&remotes, work.cx.wait()).await
+async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
+    startup.parts("control-plane").await?;
+    separate_planes::run_part(
+        startup.step_file(),
+        &startup.control_plane_hosts,
+        "control-plane",
+    )
+    .await?;
+    let remotes = member_host::all_remotes(&startup.hosts, &startup.control_plane_hosts);
+    supervise::start_control_planes(&remotes, startup.cx.wait()).await
 }

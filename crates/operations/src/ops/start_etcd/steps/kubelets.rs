@@ -12,16 +12,16 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
         .sentence("start the kubelet on every reachable node where it is enabled but not running")
 }
 
-async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
-    let stopped = kubelet::find_stopped(&work.cx.site).await;
+async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    let stopped = kubelet::find_stopped(&startup.cx.site).await;
     Ok(StepCheck::done_if(
         stopped.is_empty(),
         "no enabled kubelet is stopped",
     ))
 }
 
-async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
-    let stopped = kubelet::find_stopped(&work.cx.site).await;
+async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
+    let stopped = kubelet::find_stopped(&startup.cx.site).await;
     try_join_all(
         stopped
             .iter()

@@ -8,8 +8,8 @@ use super::ColdstartContext;
 use crate::engine::SharedStep;
 use std::sync::Arc;
 
-pub(super) fn steps(work: &Arc<ColdstartContext>) -> Vec<SharedStep> {
+pub(super) fn steps(startup: &Arc<ColdstartContext>) -> Vec<SharedStep> {
     [start::step(), control_plane::step(), kubelets::step()]
-        .map(|step| step.point_of_no_return().bind_context(work))
+        .map(|step| step.point_of_no_return().bind_context(startup))
         .into()
 }

@@ -20,8 +20,8 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
 }
 
 /// Why it doesn't serve yet; none: all that were started do.
-async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
-    let view = match status::open(&work.cx.site).await {
+async fn why_not_formed(startup: &ColdstartContext) -> Option<String> {
+    let view = match status::open(&startup.cx.site).await {
         Ok((etcd, _)) => match etcd.cluster_view().await {
             Ok(view) => view,
             Err(error) => return Some(error.to_string()),
@@ -42,28 +42,31 @@ async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
         seen.find(|s| s.member.peer_urls.iter().any(|url| urls.contains(url)))
             .is_none_or(|s| s.healthy() || s.member.learner)
     };
-    let late = work
+    let late = startup
         .hosts
         .iter()
         .find(|host| !started(host.settings.peer_urls()))?;
     Some(format!("{} is not healthy yet", late.remote.name))
 }
 
-async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
-    let running = try_join_all(work.hosts.iter().map(RestoreHost::may_run_etcd)).await?;
+async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    let running = try_join_all(startup.hosts.iter().map(RestoreHost::may_run_etcd)).await?;
     if running.contains(&false) {
         return Ok(StepCheck::Needed);
     }
-    Ok(match why_not_formed(work).await {
-        None => StepCheck::Done(format!("{} healthy", count_of(work.hosts.len(), "member"))),
+    Ok(match why_not_formed(startup).await {
+        None => StepCheck::Done(format!(
+            "{} healthy",
+            count_of(startup.hosts.len(), "member")
+        )),
         Some(_) => StepCheck::Needed,
     })
 }
 
-async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
-    work.parts("start").await?;
+async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
+    startup.parts("start").await?;
     let look = async || {
-        let Some(why) = why_not_formed(work).await else {
+        let Some(why) = why_not_formed(startup).await else {
             return Ok(Ok(()));
         };
         Ok(Err(why))
@@ -73,10 +76,11 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
                 "the etcd cluster didn't form within {} s: {why}",
                 FORMING.as_secs()
             ))
-            .hint(work.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
+            .hint(startup.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
             .hint("if some members can't start from their data, recover from one that can: kopsrun recover --from NODE")
     };
-    work.cx
+    startup
+        .cx
         .wait()
         .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
         .await

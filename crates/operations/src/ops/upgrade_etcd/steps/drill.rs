@@ -26,8 +26,8 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 }
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let (work, site) = (&of.work, &of.work.cx.site);
-    let view = work.etcd.cluster_view().await?;
+    let (etcd_upgrade, site) = (&of.etcd_upgrade, &of.etcd_upgrade.cx.site);
+    let view = etcd_upgrade.etcd.cluster_view().await?;
     let oldest = view
         .members
         .iter()
@@ -37,10 +37,11 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     if oldest.minor < of.version.minor && of.version.minor >= 6 {
         // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only on those that have 3.5.32 by then.
         for seen in view.members.iter().filter(|_| of.version.minor == 6) {
-            work.etcd.store_again(&seen.member).await?;
+            etcd_upgrade.etcd.store_again(&seen.member).await?;
         }
-        for member in &work.members {
-            work.cx
+        for member in &etcd_upgrade.members {
+            etcd_upgrade
+                .cx
                 .wait()
                 .until(
                     "the stored member list",
@@ -55,22 +56,22 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         }
     }
     let create = backup::CreateBackupOptions {
-        hosts: work
+        hosts: etcd_upgrade
             .members
             .iter()
             .map(|member| member.host.remote.name.clone())
             .collect(),
         more: Vec::new(),
-        seal: backup::safety_set::choose_encryption(site, &work.cx)?,
+        seal: backup::safety_set::choose_encryption(site, &etcd_upgrade.cx)?,
     };
-    let set = backup::create(site, &create, &work.cx).await?;
+    let set = backup::create(site, &create, &etcd_upgrade.cx).await?;
     let programs = drill::DrillPrograms {
-        image: work.releases[&of.version].image.clone(),
-        configured: work.releases[&of.version].programs.clone(),
+        image: etcd_upgrade.releases[&of.version].image.clone(),
+        configured: etcd_upgrade.releases[&of.version].programs.clone(),
         path: Vec::new(),
         release: Some(of.version),
     };
-    let proof = drill::drill(site, &set, &programs, &work.cx).await?;
+    let proof = drill::drill(site, &set, &programs, &etcd_upgrade.cx).await?;
     Ok(format!(
         "etcd {} restored {}",
         proof.etcd_version, set.manifest.set
@@ -83,7 +84,7 @@ async fn check_stored(
     member: &UpgradedMember,
 ) -> Result<Result<(), String>, StepFailure> {
     let host = &member.host.remote.name;
-    let stored = stored_members::read(&of.work, member).await?;
+    let stored = stored_members::read(&of.etcd_upgrade, member).await?;
     if !stored.differences.is_empty() {
         let differences = stored.differences.join(", ");
         return Ok(Err(format!(
@@ -105,7 +106,7 @@ async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
         V2Data::Present => {
             return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
         }
-        V2Data::InLog => of.work.cx.warn(
+        V2Data::InLog => of.etcd_upgrade.cx.warn(
             Some(name),
             "the etcd log has v2 writes, and the host has no etcdutl that can check them"
                 .to_owned(),

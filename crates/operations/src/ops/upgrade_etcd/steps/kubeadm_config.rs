@@ -21,13 +21,13 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 
 /// As it should be; none: it is so.
 async fn changed_map(of: &ReleaseStep) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
-    let Some(kube) = node::open_if_there(&of.work.cx.site).await? else {
+    let Some(kube) = node::open_if_there(&of.etcd_upgrade.cx.site).await? else {
         return Ok(None);
     };
     let map = kube.config_map("kube-system", "kubeadm-config").await?;
     Ok(map.and_then(|mut map| {
         let text = map.data.as_mut()?.get_mut("ClusterConfiguration")?;
-        *text = with_image(text, of.work.releases[&of.version].image.as_ref()?)
+        *text = with_image(text, of.etcd_upgrade.releases[&of.version].image.as_ref()?)
             .filter(|new| new != text)?;
         Some((kube, map))
     }))

@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// What a step works with.
 struct ReleaseStep {
-    work: Arc<EtcdUpgrade>,
+    etcd_upgrade: Arc<EtcdUpgrade>,
     version: EtcdVersion,
     /// A place among the members, for steps that are about one.
     member: usize,
@@ -32,9 +32,9 @@ struct ReleaseStep {
 }
 
 impl ReleaseStep {
-    fn new(work: &Arc<EtcdUpgrade>, version: EtcdVersion, member: usize) -> Arc<Self> {
+    fn new(etcd_upgrade: &Arc<EtcdUpgrade>, version: EtcdVersion, member: usize) -> Arc<Self> {
         Arc::new(Self {
-            work: Arc::clone(work),
+            etcd_upgrade: Arc::clone(etcd_upgrade),
             version,
             member,
             failure: Default::default(),
@@ -43,20 +43,20 @@ impl ReleaseStep {
 
     /// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
     fn kept_directory(&self) -> &'static str {
-        match self.work.cx.site.etcd_cluster {
+        match self.etcd_upgrade.cx.site.etcd_cluster {
             EtcdClusterKind::Main => "/var/lib/kopsrun/etcd",
             EtcdClusterKind::Events => "/var/lib/kopsrun/etcd-events",
         }
     }
 
     fn member(&self) -> &UpgradedMember {
-        &self.work.members[self.member]
+        &self.etcd_upgrade.members[self.member]
     }
 
     /// The version of its member now; none unless that is healthy.
     async fn running_version(&self) -> Option<EtcdVersion> {
         running_version(
-            self.work
+            self.etcd_upgrade
                 .etcd
                 .cluster_view()
                 .await
@@ -67,7 +67,7 @@ impl ReleaseStep {
 
     /// Returns when the cluster can do without its member.
     async fn prepare_restart(&self) -> Result<(), StepFailure> {
-        let (etcd, id) = (&self.work.etcd, self.member().id);
+        let (etcd, id) = (&self.etcd_upgrade.etcd, self.member().id);
         let look = || async {
             let view = etcd.cluster_view().await?;
             let down = view
@@ -79,7 +79,7 @@ impl ReleaseStep {
         };
         let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
         let view = self
-            .work
+            .etcd_upgrade
             .cx
             .wait()
             .until(
@@ -112,7 +112,7 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
 
     /// Also when the operator stops the run: nobody can tell yet how it goes.
     async fn wait_for(&self, is_wanted: impl Fn(EtcdVersion) -> bool) -> Result<(), StepFailure> {
-        let (host, limit) = (&self.member().host, self.work.limit);
+        let (host, limit) = (&self.member().host, self.etcd_upgrade.limit);
         let look = || async {
             Ok(self
                 .running_version()
@@ -129,7 +129,7 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
             ))
         };
         let Err(why) = self
-            .work
+            .etcd_upgrade
             .cx
             .wait()
             .uninterruptible()
@@ -156,16 +156,22 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
     }
 }
 
-pub(super) fn stage_releases(work: &Arc<EtcdUpgrade>, route: &[EtcdVersion]) -> Vec<SharedStep> {
-    let stage = |version: &EtcdVersion| stage::step(&ReleaseStep::new(work, *version, 0));
+pub(super) fn stage_releases(
+    etcd_upgrade: &Arc<EtcdUpgrade>,
+    route: &[EtcdVersion],
+) -> Vec<SharedStep> {
+    let stage = |version: &EtcdVersion| stage::step(&ReleaseStep::new(etcd_upgrade, *version, 0));
     route.iter().map(stage).collect()
 }
 
-pub(super) fn upgrade_members(work: &Arc<EtcdUpgrade>, version: EtcdVersion) -> Vec<SharedStep> {
-    let with = |member| ReleaseStep::new(work, version, member);
-    let members = || work.members.iter();
+pub(super) fn upgrade_members(
+    etcd_upgrade: &Arc<EtcdUpgrade>,
+    version: EtcdVersion,
+) -> Vec<SharedStep> {
+    let with = |member| ReleaseStep::new(etcd_upgrade, version, member);
+    let members = || etcd_upgrade.members.iter();
     // A member that is down in the middle of its upgrade can't wait for that. Events are in no backup.
-    let has_drill = work.cx.site.etcd_cluster == EtcdClusterKind::Main
+    let has_drill = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
         && members().all(|member| member.running.is_some() || member.host.version < Some(version));
     let mut steps = Vec::from_iter(has_drill.then(|| drill::step(&with(0))));
     let behind = members()
@@ -175,14 +181,14 @@ pub(super) fn upgrade_members(work: &Arc<EtcdUpgrade>, version: EtcdVersion) -> 
     steps
 }
 
-pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<SharedStep> {
-    let of = ReleaseStep::new(work, goal, 0);
-    let is_kubeadms = work.cx.site.etcd_cluster == EtcdClusterKind::Main
-        && work
+pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<SharedStep> {
+    let of = ReleaseStep::new(etcd_upgrade, goal, 0);
+    let is_kubeadms = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
+        && etcd_upgrade
             .releases
             .get(&goal)
             .is_some_and(|release| release.image.is_some())
-        && !work
+        && !etcd_upgrade
             .members
             .iter()
             .any(|member| member.host.service.is_in_docker());
@@ -192,10 +198,10 @@ pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<SharedSt
 }
 
 pub(super) fn rollback_steps(
-    work: &Arc<EtcdUpgrade>,
+    etcd_upgrade: &Arc<EtcdUpgrade>,
     oldest: EtcdVersion,
 ) -> Result<Vec<SharedStep>, StepFailure> {
-    let newer = work
+    let newer = etcd_upgrade
         .members
         .iter()
         .enumerate()
@@ -209,7 +215,7 @@ pub(super) fn rollback_steps(
             ))
         });
     let mut steps: Vec<_> = newer
-        .map(|(index, version)| go_back::step(&ReleaseStep::new(work, version, index)))
+        .map(|(index, version)| go_back::step(&ReleaseStep::new(etcd_upgrade, version, index)))
         .collect();
     if steps.is_empty() {
         return Err(StepFailure::new(format!(
@@ -217,6 +223,6 @@ pub(super) fn rollback_steps(
         ))
         .hint("to undo a completed upgrade, see https://etcd.io/docs/latest/downgrades/"));
     }
-    steps.push(verify::step(&ReleaseStep::new(work, oldest, 0)));
+    steps.push(verify::step(&ReleaseStep::new(etcd_upgrade, oldest, 0)));
     Ok(steps)
 }

@@ -22,7 +22,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     try_join_all(
-        of.work
+        of.etcd_upgrade
             .members
             .iter()
             .map(|member| stage_release(of, &member.host)),
@@ -33,7 +33,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let kept = of.kept_directory();
-    let (release, remote) = (&of.work.releases[&of.version], &host.remote);
+    let (release, remote) = (&of.etcd_upgrade.releases[&of.version], &host.remote);
     if let Some(image) = release.image.as_ref().filter(|_| host.service.pod) {
         let pull = r#"if command -v crictl; then crictl inspecti "$i" || crictl pull "$i"; else ctr -n k8s.io images ls -q | grep -xF "$i" || ctr -n k8s.io images pull "$i"; fi >/dev/null"#;
         remote

@@ -25,14 +25,15 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 }
 
 async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
-    match of.running_version().await >= Some(of.version)
+    if of.running_version().await >= Some(of.version)
         && (!of.member().serves_api
-            || api::answers(&of.work.cx.site, &of.member().host.remote.name).await)
+            || api::answers(&of.etcd_upgrade.cx.site, &of.member().host.remote.name).await)
     {
-        true => Ok(verify::check_equal_data(of)
+        Ok(verify::check_equal_data(of)
             .await
-            .map_or_else(StepCheck::Blocked, StepCheck::Done)),
-        false => Ok(StepCheck::Needed),
+            .map_or_else(StepCheck::Blocked, StepCheck::Done))
+    } else {
+        Ok(StepCheck::Needed)
     }
 }
 
@@ -58,10 +59,10 @@ p={}; [ -z "$p" ] || {{ copy_whole "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?t
     })?;
     if of.member().serves_api {
         api::wait_for_apiserver(
-            &of.work.cx.site,
+            &of.etcd_upgrade.cx.site,
             &host.remote.name,
-            of.work.limit,
-            of.work.cx.wait(),
+            of.etcd_upgrade.limit,
+            of.etcd_upgrade.cx.wait(),
         )
         .await?;
     }
@@ -72,7 +73,10 @@ async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
     let (host, version) = (&of.member().host, of.version);
     let (text, [mode, owner, group]) = collect_facts::read_settings(host).await?;
     let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
-    if let (Some(old), Some(new)) = (settings::image_of(&text), &of.work.releases[&version].image) {
+    if let (Some(old), Some(new)) = (
+        settings::image_of(&text),
+        &of.etcd_upgrade.releases[&version].image,
+    ) {
         text = text.replace(old, new);
     }
     host.remote

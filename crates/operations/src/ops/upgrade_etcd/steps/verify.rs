@@ -18,7 +18,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     let look = || async {
-        let view = of.work.etcd.cluster_view().await?;
+        let view = of.etcd_upgrade.etcd.cluster_view().await?;
         let other = view
             .members
             .iter()
@@ -31,7 +31,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             ))
         }))
     };
-    of.work
+    of.etcd_upgrade
         .cx
         .wait()
         .until(
@@ -43,14 +43,14 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         .await?;
     let proof = check_equal_data(of).await?;
     let kept = of.kept_directory();
-    for member in &of.work.members {
+    for member in &of.etcd_upgrade.members {
         member.host.remote.script(&format!("rm -rf {kept}")).await?;
     }
     Ok(proof)
 }
 
 pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let etcd = &of.work.etcd;
+    let etcd = &of.etcd_upgrade.etcd;
     match etcd.compare_hashes(&etcd.members().await?).await? {
         (revision, true) => Ok(format!("equal data at revision {revision}")),
         (revision, false) => Err(StepFailure::new(format!(

@@ -41,11 +41,11 @@ run_kubeadm init phase mark-control-plane --config $dir/init.yaml
 run_kubeadm init phase bootstrap-token --config $dir/init.yaml --skip-token-print
 record_stage uploaded ''";
 
-pub(super) fn preflight_step(work: &Arc<CreateContext>) -> SharedStep {
+pub(super) fn preflight_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("preflight", check_preflight, run_preflight)
         .title("Pull the control plane's images")
         .sentence("run kubeadm's preflight checks on all control-plane machines at once")
-        .bind_context(work)
+        .bind_context(creation)
 }
 
 /// Recorded, because the checks fail on a machine where kubeadm has begun.
@@ -53,44 +53,44 @@ fn has_passed(state: &CreationState) -> bool {
     state.stage("checked").is_some()
 }
 
-async fn check_preflight(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let states = read_states(work.planes().collect()).await?;
+async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let states = read_states(creation.control_plane_hosts().collect()).await?;
     Ok(StepCheck::done_if(
         states.iter().all(has_passed),
         "the checks passed, and the images are there",
     ))
 }
 
-async fn run_preflight(work: &CreateContext) -> Result<(), StepFailure> {
-    let each = work.planes().map(async |node| {
-        let text = work.documents.init_text(&node.registration);
+async fn run_preflight(creation: &CreateContext) -> Result<(), StepFailure> {
+    let each = creation.control_plane_hosts().map(async |node| {
+        let text = creation.documents.init_text(&node.registration);
         let path = node.write_file("preflight.yaml", &text).await?;
         let script = format!(
             "[ -e $dir/checked ] || run_kubeadm init phase preflight --config {path}\nrecord_stage checked ''"
         );
-        work.run_script(node, &script).await.map(drop).map_err(|why| {
+        creation.run_script(node, &script).await.map(drop).map_err(|why| {
             why.hint("to accept a failed check, list its name in `kubeadm_ignore_preflight_errors`")
         })
     });
     finish_all(each).await
 }
 
-pub(super) fn seed_step(work: &Arc<CreateContext>) -> Option<SharedStep> {
+pub(super) fn seed_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
     let step = StepDefinition::new("seed-files", check_seed_files, write_seed_files)
         .title("Restore the control plane's files")
         .sentence("write the CAs, keys and API server settings to all control-plane machines");
-    (!work.seed_files.is_empty()).then(|| step.bind_context(work))
+    (!creation.seed_files.is_empty()).then(|| step.bind_context(creation))
 }
 
 async fn list_missing<'a>(
-    work: &'a CreateContext,
+    creation: &'a CreateContext,
     node: &PlannedNode,
 ) -> Result<Vec<&'a SeedFile>, StepFailure> {
     // Once it serves, its files are the cluster's.
     if node.read_state().await?.has_joined() {
         return Ok(Vec::new());
     }
-    let paths: Vec<&str> = work
+    let paths: Vec<&str> = creation
         .seed_files
         .iter()
         .map(|file| file.path.as_str())
@@ -102,22 +102,28 @@ async fn list_missing<'a>(
             .get(file.path.as_str())
             .is_none_or(|now| !content.is_empty() && now.bytes.expose() != content)
     };
-    Ok(work.seed_files.iter().filter(is_missing).collect())
+    Ok(creation.seed_files.iter().filter(is_missing).collect())
 }
 
-async fn check_seed_files(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let missing = try_join_all(work.planes().map(|node| list_missing(work, node))).await?;
+async fn check_seed_files(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let missing = try_join_all(
+        creation
+            .control_plane_hosts()
+            .map(|node| list_missing(creation, node)),
+    )
+    .await?;
     Ok(StepCheck::done_if(
         missing.iter().all(Vec::is_empty),
         "all are in place",
     ))
 }
 
-async fn write_seed_files(work: &CreateContext) -> Result<(), StepFailure> {
-    let each = work.planes().map(async |node| {
-        for file in list_missing(work, node).await? {
+async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
+    let each = creation.control_plane_hosts().map(async |node| {
+        for file in list_missing(creation, node).await? {
             let path = file.path.as_str();
-            work.run_script(node, &format!("mkdir -p \"$(dirname {})\"", quote(path)))
+            creation
+                .run_script(node, &format!("mkdir -p \"$(dirname {})\"", quote(path)))
                 .await?;
             let mode = format!("{:04o}", file.mode & 0o777);
             node.remote
@@ -129,42 +135,47 @@ async fn write_seed_files(work: &CreateContext) -> Result<(), StepFailure> {
     finish_all(each).await
 }
 
-pub(super) fn init_step(work: &Arc<CreateContext>) -> SharedStep {
+pub(super) fn init_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("kubeadm-init", check_init, run_init)
-        .title(format!("Start the control plane on {}", work.init_node().host()))
-        .sentence(match work.has_seed() {
-            true => "run kubeadm init on the restored data: leaf certificates, etcd, API server, controllers",
-            false => "run kubeadm init: certificates, etcd, API server, controllers, kube-proxy and CoreDNS",
-        })
+        .title(format!("Start the control plane on {}", creation.init_node().host()))
+        .sentence(if creation.has_seed() { "run kubeadm init on the restored data: leaf certificates, etcd, API server, controllers" } else { "run kubeadm init: certificates, etcd, API server, controllers, kube-proxy and CoreDNS" })
         .point_of_no_return()
-        .bind_context(work)
+        .bind_context(creation)
 }
 
-async fn check_init(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let state = work.init_node().read_state().await?;
+async fn check_init(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let state = creation.init_node().read_state().await?;
     Ok(StepCheck::done_if(
         state.has_joined(),
         "kubeadm init has succeeded",
     ))
 }
 
-async fn run_init(work: &CreateContext) -> Result<(), StepFailure> {
-    let node = work.init_node();
-    node.write_file("init.yaml", &work.documents.init_text(&node.registration))
-        .await?;
+async fn run_init(creation: &CreateContext) -> Result<(), StepFailure> {
+    let node = creation.init_node();
+    node.write_file(
+        "init.yaml",
+        &creation.documents.init_text(&node.registration),
+    )
+    .await?;
     let script = format!(
         "deferred={}; endpoint={}; admin={}; settings={}\n{INIT}",
-        if work.has_seed() { DEFERRED_PHASES } else { "" },
-        quote(&work.endpoint_url()),
-        quote(&work.admin_server()),
-        quote(&work.describe_fixed_settings())
+        if creation.has_seed() {
+            DEFERRED_PHASES
+        } else {
+            ""
+        },
+        quote(&creation.endpoint_url()),
+        quote(&creation.admin_server()),
+        quote(&creation.describe_fixed_settings())
     );
-    work.run_script(node, &script)
+    creation
+        .run_script(node, &script)
         .await
         .map(drop)
         .map_err(|mut why| {
-            if let ApiEndpoint::External { .. } = work.spec.endpoint {
-                let endpoint = work.describe_endpoint();
+            if let ApiEndpoint::External { .. } = creation.spec.endpoint {
+                let endpoint = creation.describe_endpoint();
                 why = why.hint(format!(
                     "{endpoint} must lead to port 6443 of {}, also from that machine",
                     node.host()
@@ -177,21 +188,24 @@ async fn run_init(work: &CreateContext) -> Result<(), StepFailure> {
         })
 }
 
-pub(super) fn upload_step(work: &Arc<CreateContext>) -> Option<SharedStep> {
+pub(super) fn upload_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
     let step = StepDefinition::new("kubeadm-upload", check_upload, run_upload)
         .title("Update kubeadm's objects in the cluster")
         .sentence("write kubeadm-config, kubelet-config and cluster-info, from which the other machines join");
-    work.has_seed().then(|| step.bind_context(work))
+    creation.has_seed().then(|| step.bind_context(creation))
 }
 
-async fn check_upload(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let state = work.init_node().read_state().await?;
+async fn check_upload(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let state = creation.init_node().read_state().await?;
     Ok(StepCheck::done_if(
         state.stage("uploaded").is_some(),
         "they name the new endpoint",
     ))
 }
 
-async fn run_upload(work: &CreateContext) -> Result<(), StepFailure> {
-    work.run_script(work.init_node(), UPLOAD).await.map(drop)
+async fn run_upload(creation: &CreateContext) -> Result<(), StepFailure> {
+    creation
+        .run_script(creation.init_node(), UPLOAD)
+        .await
+        .map(drop)
 }

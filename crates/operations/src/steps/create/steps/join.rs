@@ -67,16 +67,16 @@ replace_server kubelet.conf "$init" "$endpoint" || true
 [ ! -e $dir/restart ] || { systemctl restart kubelet; rm $dir/restart; }
 record_stage joined ''"#;
 
-pub(super) fn step(work: &Arc<CreateContext>) -> Option<SharedStep> {
-    let others = work.nodes.len() - 1;
+pub(super) fn step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
+    let others = creation.nodes.len() - 1;
     let step = StepDefinition::new(STEP, check_joined, join_all_nodes)
         .title(format!("Join {}", count_of(others, "more node")))
         .sentence("run kubeadm join with a temporary token: on control-plane nodes one at a time, on worker nodes meanwhile");
-    (others > 0).then(|| step.bind_context(work))
+    (others > 0).then(|| step.bind_context(creation))
 }
 
-async fn check_joined(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let states = read_states(work.nodes.iter().collect()).await?;
+async fn check_joined(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let states = read_states(creation.nodes.iter().collect()).await?;
     Ok(StepCheck::done_if(
         states.iter().all(CreationState::has_joined),
         "all have joined",
@@ -84,15 +84,15 @@ async fn check_joined(work: &CreateContext) -> Result<StepCheck, StepFailure> {
 }
 
 struct NodeJoins<'a> {
-    work: &'a CreateContext,
+    creation: &'a CreateContext,
     kube: KubeClient,
     shared: BTreeMap<String, HostFile>,
 }
 
-async fn join_all_nodes(work: &CreateContext) -> Result<(), StepFailure> {
+async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
     let paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}"));
     let mut shared = host_files::files(
-        &work.init_node().remote,
+        &creation.init_node().remote,
         &paths.each_ref().map(String::as_str),
     )
     .await?;
@@ -100,27 +100,32 @@ async fn join_all_nodes(work: &CreateContext) -> Result<(), StepFailure> {
     if let Some(missing) = paths.iter().find(|path| !shared.contains_key(*path)) {
         return Err(StepFailure::new(format!(
             "{}: {missing} is missing",
-            work.init_node().host()
+            creation.init_node().host()
         )));
     }
     let joins = NodeJoins {
-        work,
-        kube: work.open_kube().await?,
+        creation,
+        kube: creation.open_kube().await?,
         shared,
     };
-    let workers = work.nodes.iter().filter(|node| !node.registration.is_plane);
+    let workers = creation
+        .nodes
+        .iter()
+        .filter(|node| !node.registration.is_plane);
     let workers: Vec<_> = workers.map(|node| joins.join_node(node)).collect();
     let workers = stream::iter(workers).buffer_unordered(WORKERS_AT_ONCE);
-    let (planes, workers) = tokio::join!(joins.join_planes(), workers.collect::<Vec<_>>());
-    planes.and(workers.into_iter().collect())
+    let (control_plane_hosts, workers) =
+        tokio::join!(joins.join_planes(), workers.collect::<Vec<_>>());
+    control_plane_hosts.and(workers.into_iter().collect())
 }
 
 impl NodeJoins<'_> {
     /// etcd takes one learner at a time. So that of an earlier attempt is finished first, or removed if its host has left the inventory.
     async fn join_planes(&self) -> Result<(), StepFailure> {
-        let mut planes: Vec<&PlannedNode> = self.work.planes().collect();
+        let mut control_plane_hosts: Vec<&PlannedNode> =
+            self.creation.control_plane_hosts().collect();
         let etcd =
-            status::open_through(std::slice::from_ref(&self.work.init_node().remote)).await?;
+            status::open_through(std::slice::from_ref(&self.creation.init_node().remote)).await?;
         for learner in etcd.members().await?.iter().filter(|member| member.learner) {
             let is_learner = |node: &PlannedNode| {
                 let mut hosts = learner
@@ -129,22 +134,23 @@ impl NodeJoins<'_> {
                     .filter_map(|url| host_and_port(url));
                 hosts.any(|(host, _)| host == node.registration.address)
             };
-            match planes.iter().any(|node| is_learner(node)) {
-                true => planes.sort_by_key(|node| !is_learner(node)),
-                false => etcd.remove(learner.id).await?,
+            if control_plane_hosts.iter().any(|node| is_learner(node)) {
+                control_plane_hosts.sort_by_key(|node| !is_learner(node));
+            } else {
+                etcd.remove(learner.id).await?;
             }
         }
-        for node in planes {
+        for node in control_plane_hosts {
             self.join_node(node).await?;
         }
         Ok(())
     }
 
     async fn join_node(&self, node: &PlannedNode) -> Result<(), StepFailure> {
-        let (work, name) = (self.work, &node.registration.name);
-        work.cx.check_cancelled()?;
+        let (creation, name) = (self.creation, &node.registration.name);
+        creation.cx.check_cancelled()?;
         // A kubeadm that lives on from an earlier run needs its token until it ends.
-        work.run_script(node, ":").await?;
+        creation.run_script(node, ":").await?;
         let state = node.read_state().await?;
         if state.has_joined() {
             return Ok(());
@@ -161,7 +167,7 @@ impl NodeJoins<'_> {
             ))
         })?;
         self.switch_to_endpoint(node).await?;
-        work.cx.progress(format!("{} has joined", node.host()));
+        creation.cx.progress(format!("{} has joined", node.host()));
         Ok(())
     }
 
@@ -176,7 +182,7 @@ impl NodeJoins<'_> {
                 Err(error) => Err(error.to_string()),
             })
         };
-        self.work
+        self.creation
             .wait_until(&format!("the node name {name}"), look)
             .await
     }
@@ -190,13 +196,14 @@ impl NodeJoins<'_> {
                 .await
                 .map_err(|error| error.to_string()))
         };
-        self.work.wait_until("the API server", look).await
+        self.creation.wait_until("the API server", look).await
     }
 
     async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
-        let (work, own) = (self.work, &node.registration);
+        let (creation, own) = (self.creation, &node.registration);
         if own.is_plane {
-            work.run_script(node, &format!("mkdir -p {KUBEADM_PKI}/etcd"))
+            creation
+                .run_script(node, &format!("mkdir -p {KUBEADM_PKI}/etcd"))
                 .await?;
             for (path, file) in &self.shared {
                 let mode = if path.ends_with(".crt") {
@@ -211,7 +218,7 @@ impl NodeJoins<'_> {
         }
         let authority = self.shared[&format!("{KUBEADM_PKI}/ca.crt")].bytes.expose();
         let cluster = KubeconfigCluster {
-            server: work.init_server(),
+            server: creation.init_server(),
             authority: base64::engine::general_purpose::STANDARD.encode(authority),
         };
         let create = async || {
@@ -221,7 +228,7 @@ impl NodeJoins<'_> {
                 .await;
             Ok(token.map_err(|error| error.to_string()))
         };
-        let token = work.wait_until("the API server", create).await?;
+        let token = creation.wait_until("the API server", create).await?;
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
         let access = node.write_file("join.conf", &access).await?;
         node.write_file("join.yaml", &own.join_text(&access))
@@ -230,14 +237,14 @@ impl NodeJoins<'_> {
             "is_plane={}; init={}; admin={}\n{JOIN}",
             own.is_plane,
             quote(&cluster.server),
-            quote(&work.admin_server())
+            quote(&creation.admin_server())
         );
-        work.run_script(node, &script).await.map(drop)
+        creation.run_script(node, &script).await.map(drop)
     }
 
     /// The kubelet has joined through one API server, and must not depend on it.
     async fn switch_to_endpoint(&self, node: &PlannedNode) -> Result<(), StepFailure> {
-        let (work, endpoint) = (self.work, self.work.endpoint_url());
+        let (creation, endpoint) = (self.creation, self.creation.endpoint_url());
         if let Some((host, port)) = host_and_port(&endpoint).filter(|_| !node.registration.is_plane)
         {
             let look = async || {
@@ -246,14 +253,15 @@ impl NodeJoins<'_> {
                     .then_some(())
                     .ok_or_else(|| format!("no API server answers at {endpoint}")))
             };
-            work.wait_until(&format!("the API endpoint of {}", node.host()), look)
+            creation
+                .wait_until(&format!("the API endpoint of {}", node.host()), look)
                 .await?;
         }
         let script = format!(
             "init={}; endpoint={}\n{USE_ENDPOINT}",
-            quote(&work.init_server()),
+            quote(&creation.init_server()),
             quote(&endpoint)
         );
-        work.run_script(node, &script).await.map(drop)
+        creation.run_script(node, &script).await.map(drop)
     }
 }

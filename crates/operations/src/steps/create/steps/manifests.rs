@@ -36,7 +36,7 @@ pub(in crate::steps::create) struct ManifestText {
 }
 
 struct ManifestBatch {
-    work: Arc<CreateContext>,
+    creation: Arc<CreateContext>,
     stage: &'static str,
     files: Vec<ManifestText>,
 }
@@ -71,22 +71,22 @@ fn find_flannel_network(document: &yaml::YamlNode) -> Option<String> {
 }
 
 pub(super) fn step(
-    work: &Arc<CreateContext>,
+    creation: &Arc<CreateContext>,
     kind: ManifestKind,
 ) -> Result<Option<SharedStep>, StepFailure> {
     let (stage, title, paths) = match kind {
         ManifestKind::Network => (
             "network",
             "Install the network add-on",
-            work.spec.network_manifest.as_slice(),
+            creation.spec.network_manifest.as_slice(),
         ),
         ManifestKind::Addons => (
             "addons",
             "Install the other add-ons",
-            work.spec.addon_manifests.as_slice(),
+            creation.spec.addon_manifests.as_slice(),
         ),
     };
-    if work.has_seed() || paths.is_empty() {
+    if creation.has_seed() || paths.is_empty() {
         return Ok(None);
     }
     let names: Vec<_> = paths
@@ -94,7 +94,7 @@ pub(super) fn step(
         .map(|path| path.display().to_string())
         .collect();
     let batch = ManifestBatch {
-        work: Arc::clone(work),
+        creation: Arc::clone(creation),
         stage,
         files: read_manifests(paths)?,
     };
@@ -119,7 +119,7 @@ impl ManifestBatch {
     }
 
     async fn check_hash(&self) -> Result<StepCheck, StepFailure> {
-        let state = self.work.init_node().read_state().await?;
+        let state = self.creation.init_node().read_state().await?;
         Ok(StepCheck::done_if(
             state.stage(self.stage) == Some(&self.hash_files()),
             "applied",
@@ -127,7 +127,7 @@ impl ManifestBatch {
     }
 
     async fn apply_all(&self) -> Result<(), StepFailure> {
-        let (work, node) = (&self.work, self.work.init_node());
+        let (creation, node) = (&self.creation, self.creation.init_node());
         for file in &self.files {
             let path = node.write_file("manifest.yaml", file.text.expose()).await?;
             // Definitions of custom resources are too large for the annotation of a client-side apply. The server refuses unknown
@@ -136,14 +136,15 @@ impl ManifestBatch {
                 "kubectl --kubeconfig $kube/admin.conf --cache-dir $dir/cache apply --server-side --force-conflicts --validate=false -f {path} >/dev/null"
             );
             let what = format!("the manifest {}", file.path.display());
-            let apply = async || match work.run_script(node, &script).await {
+            let apply = async || match creation.run_script(node, &script).await {
                 Ok(_) => Ok(Ok(())),
                 Err(why) if PASSING.iter().any(|words| why.message.contains(words)) => {
                     Ok(Err(why.message))
                 }
                 Err(why) => Err(StepFailure::new(format!("{what} can't be applied: {why}"))),
             };
-            work.wait_until(&format!("something that {what} needs"), apply)
+            creation
+                .wait_until(&format!("something that {what} needs"), apply)
                 .await?;
         }
         let script = format!(
@@ -151,6 +152,6 @@ impl ManifestBatch {
             self.stage,
             self.hash_files()
         );
-        work.run_script(node, &script).await.map(drop)
+        creation.run_script(node, &script).await.map(drop)
     }
 }

@@ -14,58 +14,58 @@ trace=$(list_traces | head -n 1)
 find $dir -type f ! -name lock -delete
 record_stage mark "$mark""#;
 
-pub(super) fn set_step(work: &Arc<CreateContext>) -> SharedStep {
+pub(super) fn set_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("mark-machines", check_set, set_marks)
         .title(format!(
             "Mark {}",
-            count_of(work.nodes.len(), "empty machine")
+            count_of(creation.nodes.len(), "empty machine")
         ))
         .sentence(format!(
             "write {DIR}/mark, by which a later run recognises the unfinished cluster"
         ))
-        .bind_context(work)
+        .bind_context(creation)
 }
 
-pub(in crate::steps::create) fn remove_step(work: &Arc<CreateContext>) -> SharedStep {
+pub(in crate::steps::create) fn remove_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("remove-marks", check_removed, remove_marks)
         .title("Remove the marks")
         .sentence(format!("delete {DIR}: the cluster is complete"))
-        .bind_context(work)
+        .bind_context(creation)
 }
 
-async fn count_marks(work: &CreateContext) -> Result<usize, StepFailure> {
-    let states = read_states(work.nodes.iter().collect()).await?;
-    let is_ours = |mark: &_| *mark == work.mark;
+async fn count_marks(creation: &CreateContext) -> Result<usize, StepFailure> {
+    let states = read_states(creation.nodes.iter().collect()).await?;
+    let is_ours = |mark: &_| *mark == creation.mark;
     Ok(states
         .iter()
         .filter_map(|state| state.mark().filter(is_ours))
         .count())
 }
 
-async fn check_set(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_set(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
-        count_marks(work).await? == work.nodes.len(),
+        count_marks(creation).await? == creation.nodes.len(),
         "all are marked",
     ))
 }
 
-async fn set_marks(work: &CreateContext) -> Result<(), StepFailure> {
-    let script = work.mark.script_header() + SET;
+async fn set_marks(creation: &CreateContext) -> Result<(), StepFailure> {
+    let script = creation.mark.script_header() + SET;
     let set = async |node: &PlannedNode| Ok(node.remote.script(&script).await.map(drop)?);
-    finish_all(work.nodes.iter().map(set)).await
+    finish_all(creation.nodes.iter().map(set)).await
 }
 
-async fn check_removed(work: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_removed(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
-        count_marks(work).await? == 0,
+        count_marks(creation).await? == 0,
         "none is left",
     ))
 }
 
 /// The machine of `kubeadm init` comes last: its mark says that the cluster is verified.
-async fn remove_marks(work: &CreateContext) -> Result<(), StepFailure> {
+async fn remove_marks(creation: &CreateContext) -> Result<(), StepFailure> {
     let script = format!("rm -f {DIR}/mark && rm -rf {DIR}");
     let remove = async |node: &PlannedNode| Ok(node.remote.script(&script).await.map(drop)?);
-    finish_all(work.nodes[1..].iter().map(&remove)).await?;
-    remove(work.init_node()).await
+    finish_all(creation.nodes[1..].iter().map(&remove)).await?;
+    remove(creation.init_node()).await
 }

@@ -13,15 +13,15 @@ use std::sync::Arc;
 const STEP: &str = "verify-cluster";
 const DNS_DEPLOYMENT: &str = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
 
-pub(super) fn label_step(work: &Arc<CreateContext>) -> SharedStep {
+pub(super) fn label_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("label-nodes", check_labels, set_labels)
         .title("Set labels and taints")
         .sentence("wait until every node has registered, and set `node_labels` and `node_taints`")
-        .bind_context(work)
+        .bind_context(creation)
 }
 
-async fn check_labels(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let nodes = work.open_kube().await?.nodes().await?;
+async fn check_labels(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let nodes = creation.open_kube().await?.nodes().await?;
     let has_marks = |planned: &PlannedNode| {
         let mut named = nodes
             .iter()
@@ -29,14 +29,14 @@ async fn check_labels(work: &CreateContext) -> Result<StepCheck, StepFailure> {
         named.any(|node| planned.marks.are_on(node))
     };
     Ok(StepCheck::done_if(
-        work.nodes.iter().all(has_marks),
+        creation.nodes.iter().all(has_marks),
         "all nodes have theirs",
     ))
 }
 
-async fn set_labels(work: &CreateContext) -> Result<(), StepFailure> {
-    let kube = work.open_kube().await?;
-    let each = work.nodes.iter().map(async |node| {
+async fn set_labels(creation: &CreateContext) -> Result<(), StepFailure> {
+    let kube = creation.open_kube().await?;
+    let each = creation.nodes.iter().map(async |node| {
         let name = &node.registration.name;
         let look = async || {
             let found = kube.node(name).await.ok().flatten();
@@ -44,60 +44,72 @@ async fn set_labels(work: &CreateContext) -> Result<(), StepFailure> {
                 .map(drop)
                 .ok_or_else(|| "it has not registered".to_owned()))
         };
-        work.wait_until(&format!("the node {name}"), look).await?;
+        creation
+            .wait_until(&format!("the node {name}"), look)
+            .await?;
         node.marks.put_on(&kube, name).await
     });
     finish_all(each).await
 }
 
-pub(super) fn step(work: &Arc<CreateContext>) -> SharedStep {
+pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new(STEP, check_verified, verify_cluster)
         .title("Verify the cluster")
         .sentence("wait for all nodes, API servers and etcd members; a test pod on each node resolves a name and reaches another node")
-        .bind_context(work)
+        .bind_context(creation)
 }
 
-async fn check_verified(work: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let state = work.init_node().read_state().await?;
+async fn check_verified(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+    let state = creation.init_node().read_state().await?;
     Ok(StepCheck::done_if(
         state.is_verified(),
         "all nodes are Ready",
     ))
 }
 
-async fn verify_cluster(work: &CreateContext) -> Result<(), StepFailure> {
-    let kube = work.open_kube().await?;
+async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
+    let kube = creation.open_kube().await?;
     finish_all(
-        work.nodes
+        creation
+            .nodes
             .iter()
-            .map(|node| wait_for_node(work, &kube, node)),
+            .map(|node| wait_for_node(creation, &kube, node)),
     )
     .await?;
-    work.wait_until("etcd", || check_members(work)).await?;
+    creation
+        .wait_until("etcd", || check_members(creation))
+        .await?;
     if let Some(dns) = kube.object(DNS_DEPLOYMENT).await? {
-        spread_dns(work, &kube).await?;
-        wait_for_dns(work, &kube, dns["spec"]["replicas"].as_u64().unwrap_or(1)).await?;
+        spread_dns(creation, &kube).await?;
+        wait_for_dns(
+            creation,
+            &kube,
+            dns["spec"]["replicas"].as_u64().unwrap_or(1),
+        )
+        .await?;
     }
     let probe = PodProbe {
-        site: &work.cx.site,
-        wait: work.cx.wait(),
+        site: &creation.cx.site,
+        wait: creation.cx.wait(),
         kube: &kube,
     };
     // Only a restored cluster may have policies that forbid the test pod.
-    let must_work = (!work.has_seed()).then_some(true);
+    let must_work = (!creation.has_seed()).then_some(true);
     finish_all(
-        work.nodes
+        creation
+            .nodes
             .iter()
-            .map(|node| probe.verify_node(node.host(), work.patience, must_work)),
+            .map(|node| probe.verify_node(node.host(), creation.patience, must_work)),
     )
     .await?;
-    work.run_script(work.init_node(), "record_stage verified ''")
+    creation
+        .run_script(creation.init_node(), "record_stage verified ''")
         .await
         .map(drop)
 }
 
 async fn wait_for_node(
-    work: &CreateContext,
+    creation: &CreateContext,
     kube: &KubeClient,
     node: &PlannedNode,
 ) -> Result<(), StepFailure> {
@@ -105,16 +117,25 @@ async fn wait_for_node(
         &node.registration.name,
         readiness::ReadinessConditions::default(),
     );
-    let ready = readiness::wait(kube, name, &wanted, work.patience, work.cx.wait()).await;
+    let ready = readiness::wait(kube, name, &wanted, creation.patience, creation.cx.wait()).await;
     ready.map_err(|why| why.hint("check that the network add-on uses the range of `kube_pods_subnet`, and that its images can be pulled"))?;
     if node.registration.is_plane {
-        api::wait_for_apiserver(&work.cx.site, node.host(), work.patience, work.cx.wait()).await?;
+        api::wait_for_apiserver(
+            &creation.cx.site,
+            node.host(),
+            creation.patience,
+            creation.cx.wait(),
+        )
+        .await?;
     }
     Ok(())
 }
 
-async fn check_members(work: &CreateContext) -> Result<Result<(), String>, StepFailure> {
-    let remotes: Vec<_> = work.planes().map(|node| node.remote.clone()).collect();
+async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, StepFailure> {
+    let remotes: Vec<_> = creation
+        .control_plane_hosts()
+        .map(|node| node.remote.clone())
+        .collect();
     let view = status::open_through(&remotes).await?.cluster_view().await;
     Ok(view.map_err(|error| error.to_string()).and_then(|view| {
         let healthy = view
@@ -144,10 +165,10 @@ async fn list_dns_pods(kube: &KubeClient) -> Result<Vec<Pod>, String> {
 }
 
 /// All DNS pods go to the node that is Ready first, and would fail with it. One is moved: they prefer different nodes.
-async fn spread_dns(work: &CreateContext, kube: &KubeClient) -> Result<(), StepFailure> {
+async fn spread_dns(creation: &CreateContext, kube: &KubeClient) -> Result<(), StepFailure> {
     if let Ok([first, rest @ ..]) = list_dns_pods(kube).await.as_deref()
         && !rest.is_empty()
-        && work.nodes.len() > 1
+        && creation.nodes.len() > 1
         && node_of(first).is_some()
         && rest.iter().all(|pod| node_of(pod) == node_of(first))
     {
@@ -157,12 +178,12 @@ async fn spread_dns(work: &CreateContext, kube: &KubeClient) -> Result<(), StepF
 }
 
 async fn wait_for_dns(
-    work: &CreateContext,
+    creation: &CreateContext,
     kube: &KubeClient,
     replicas: u64,
 ) -> Result<(), StepFailure> {
     // A restored cluster may have fewer nodes than its replicas need.
-    let wanted = if work.has_seed() {
+    let wanted = if creation.has_seed() {
         replicas.min(1)
     } else {
         replicas
@@ -175,5 +196,5 @@ async fn wait_for_dns(
             }
         }))
     };
-    work.wait_until("CoreDNS", look).await
+    creation.wait_until("CoreDNS", look).await
 }

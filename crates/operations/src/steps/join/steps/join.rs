@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
 
 pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedStep {
-    let (work, who) = &nodes;
-    let how = match work.provisioner {
+    let (node_join, who) = &nodes;
+    let how = match node_join.provisioner {
         NodeProvisioner::Kubeadm => "run kubeadm join with a temporary token",
         NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
             "issue the kubelet certificate, start the services"
@@ -43,10 +43,10 @@ pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedSte
         .bind_context(&Arc::new(nodes))
 }
 
-async fn check((work, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
-    let new_nodes = &work.new_nodes[who.clone()];
+async fn check((node_join, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
+    let new_nodes = &node_join.new_nodes[who.clone()];
     for new_node in new_nodes {
-        if work.unmet_condition(new_node).await?.is_some() {
+        if node_join.unmet_condition(new_node).await?.is_some() {
             return Ok(StepCheck::Needed);
         }
     }
@@ -57,16 +57,16 @@ async fn check((work, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
     )))
 }
 
-async fn run((work, who): &JoiningNodes) -> Result<(), StepFailure> {
-    let each = work.new_nodes[who.clone()]
+async fn run((node_join, who): &JoiningNodes) -> Result<(), StepFailure> {
+    let each = node_join.new_nodes[who.clone()]
         .iter()
-        .map(|new_node| work.join_one(new_node));
+        .map(|new_node| node_join.join_one(new_node));
     // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
     join_all(each).await.into_iter().collect()
 }
 
-async fn undo((work, who): &JoiningNodes) -> Result<String, StepFailure> {
-    work.undo_join(&work.new_nodes[who.clone()]).await
+async fn undo((node_join, who): &JoiningNodes) -> Result<String, StepFailure> {
+    node_join.undo_join(&node_join.new_nodes[who.clone()]).await
 }
 
 impl JoinContext {

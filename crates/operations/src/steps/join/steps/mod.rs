@@ -10,16 +10,21 @@ use crate::engine::PlanPart;
 use crate::steps::order::NodeParts;
 use std::sync::Arc;
 
-pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String>) -> NodeParts {
+pub(super) fn parts(
+    node_join: &Arc<JoinContext>,
+    hosts: &[String],
+    notes: Vec<String>,
+) -> NodeParts {
     let count = hosts.len();
-    let join = |id: &str, range| join::step(id, hosts, (Arc::clone(work), range));
+    let join = |id: &str, range| join::step(id, hosts, (Arc::clone(node_join), range));
     let first = hosts
         .first()
         .map(|host| join(&format!("join-{host}"), 0..1));
     let others = (count > 1).then(|| join("join-others", 1..count));
-    let kubelet = (work.plane && work.peer.etcd_pod).then(|| start_kubelet::step(work, hosts));
+    let kubelet =
+        (node_join.plane && node_join.peer.etcd_pod).then(|| start_kubelet::step(node_join, hosts));
     NodeParts {
-        prepare: PlanPart::new(notes, vec![prepare_machine::step(work, hosts)]),
+        prepare: PlanPart::new(notes, vec![prepare_machine::step(node_join, hosts)]),
         start_kubelet: PlanPart::from_steps(kubelet),
         admit: PlanPart::from_steps(first.into_iter().chain(others)),
         ..NodeParts::default()

@@ -33,9 +33,9 @@ receive() {
   sync "$1" "${1%/*}" &
 }"#;
 
-pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
-    let peer = &work.peer.remote.name;
-    let sentence = match &work.provisioner {
+pub(super) fn step(node_join: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
+    let peer = &node_join.peer.remote.name;
+    let sentence = match &node_join.provisioner {
         NodeProvisioner::Own(path) => format!("run the tag 'prepare' of {path}"),
         NodeProvisioner::Kubespray(_) => "nothing to do: kubespray prepares the machine".to_owned(),
         _ => format!(
@@ -49,7 +49,7 @@ pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
     )
     .title(format!("Prepare {} for Kubernetes", hosts.join(", ")))
     .sentence(sentence)
-    .bind_context(work)
+    .bind_context(node_join)
 }
 
 impl JoinContext {

@@ -34,7 +34,7 @@ const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
 const COMPLAINT: &str = r"journalctl -u kubelet -n 100 -o cat --no-pager | sed -n 's/^[EF][0-9][^]]*] //p' | tail -n 1 | cut -c -400";
 const PRIVATE: [&str; 3] = ["0600", "root", "root"];
 
-pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
+pub(super) fn step(node_join: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
     let sentence = "issue its certificate and start it, so that it can run the etcd member; no other pods are scheduled yet";
     StepDefinition::new(
         "start-kubelet",
@@ -44,7 +44,7 @@ pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
     .title(format!("Start the kubelet on {}", hosts.join(", ")))
     .sentence(sentence)
     .undo(JoinContext::undo_enlist)
-    .bind_context(work)
+    .bind_context(node_join)
 }
 
 impl JoinContext {
@@ -116,9 +116,10 @@ impl JoinContext {
                 let cx = &self
                     .cx
                     .with_site(kubespray::with_host_last(&self.cx.site, &new_node.host)?);
-                let playbook = match self.plane {
-                    true => kubespray::PLANES,
-                    false => kubespray::WORKERS,
+                let playbook = if self.plane {
+                    kubespray::PLANES
+                } else {
+                    kubespray::WORKERS
                 };
                 // It would make all etcd certificates again, with a script that only a run without --limit installs.
                 let all = || vars([("force_etcd_cert_refresh", json!(false))]);

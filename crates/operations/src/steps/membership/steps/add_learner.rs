@@ -15,16 +15,18 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, address, .. } = names;
+    let StepNames {
+        target, address, ..
+    } = names;
     let sentence = format!("add a learner (non-voting member) with peer URL {address}");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Add {home} as a learner"))
+        .title(format!("Add {target} as a learner"))
         .sentence(sentence)
         .undo(undo)
 }
 
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.new_member().await? {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    Ok(match member_change.new_member().await? {
         Some(m) => StepCheck::Done(format!(
             "{:x} is {}",
             m.id,
@@ -34,18 +36,18 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    work.cx.verify_cluster_lock().await?;
-    let urls = [work.home.peer_url.clone()];
-    work.etcd.add_learner(&urls).await?;
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    member_change.cx.verify_cluster_lock().await?;
+    let urls = [member_change.target.peer_url.clone()];
+    member_change.etcd.add_learner(&urls).await?;
     Ok(())
 }
 
 /// A learner is free to go; a voter is not touched.
-async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
-    match work.new_member().await? {
+async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
+    match member_change.new_member().await? {
         Some(m) if m.learner => {
-            work.etcd.remove(m.id).await?;
+            member_change.etcd.remove(m.id).await?;
             Ok(format!("the learner {:x} was removed", m.id))
         }
         _ => Ok("there is no learner".to_owned()),

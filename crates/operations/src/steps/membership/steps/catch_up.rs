@@ -20,16 +20,16 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, .. } = names;
-    let sentence = format!("wait until {home} has caught up with the leader's raft log");
+    let StepNames { target, .. } = names;
+    let sentence = format!("wait until {target} has caught up with the leader's raft log");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Wait until {home} has caught up"))
+        .title(format!("Wait until {target} has caught up"))
         .sentence(sentence)
 }
 
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     for sample in 0..SAMPLES {
-        match entries_behind(work).await {
+        match entries_behind(member_change).await {
             Ok(None) => return Ok(StepCheck::Done("already a voter".to_owned())),
             Ok(Some(lag)) if lag <= LEVEL => {}
             // Not level, or not answering yet: waiting for it is what the step is for.
@@ -44,14 +44,14 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     )))
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    let mut wait = work.cx.wait().begin("the learner");
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    let mut wait = member_change.cx.wait().begin("the learner");
     let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
     loop {
-        if matches!(check(work).await?, StepCheck::Done(_)) {
+        if matches!(check(member_change).await?, StepCheck::Done(_)) {
             return Ok(());
         }
-        let result = entries_behind(work).await;
+        let result = entries_behind(member_change).await;
         let mut reason = String::new();
         if let Ok(Some(lag)) = result {
             let first = *first.get_or_insert(lag);
@@ -75,15 +75,15 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 }
 
 /// Entries by which the newcomer is behind the leader; none: it is a voter already.
-async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFailure> {
-    let new_node = work
+async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>, StepFailure> {
+    let new_node = member_change
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
     if !new_node.learner {
         return Ok(None);
     }
-    let view = work.etcd.cluster_view().await?;
+    let view = member_change.etcd.cluster_view().await?;
     let applied = |id: u64| {
         view.by_id(id)
             .and_then(|s| s.status.as_ref())
@@ -94,7 +94,7 @@ async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFai
         (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
         (None, _) => Err(StepFailure::new("the members don't agree on a leader")),
         (_, None) => Err(StepFailure::new("the learner doesn't answer")
-            .hint(work.template_member.service.advice())),
+            .hint(member_change.template_member.service.advice())),
     }
 }
 

@@ -26,27 +26,33 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, .. } = names;
+    let StepNames { target, .. } = names;
     let sentence =
-        format!("put the member's certificates on {home}, checked against the current etcd CA");
+        format!("put the member's certificates on {target}, checked against the current etcd CA");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Install the etcd certificates on {home}"))
+        .title(format!("Install the etcd certificates on {target}"))
         .sentence(sentence)
 }
 
 /// Done: all files that the settings name are there, and those of the backup are as they were.
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    if work.issues {
-        let (shares, adoption) = issue(&work.cx.site, &work.template_member, &work.home).await?;
-        let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
-        return Ok(match missing.is_empty() {
-            true => StepCheck::Done(format!("issued on {}", work.template_member.host)),
-            false => StepCheck::Needed,
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    if member_change.issues {
+        let (shares, adoption) = issue(
+            &member_change.cx.site,
+            &member_change.template_member,
+            &member_change.target,
+        )
+        .await?;
+        let missing = credentials::missing_files(&shares, &member_change.remote, &adoption).await?;
+        return Ok(if missing.is_empty() {
+            StepCheck::Done(format!("issued on {}", member_change.template_member.host))
+        } else {
+            StepCheck::Needed
         });
     }
-    let missing = absent(work).await?;
+    let missing = absent(member_change).await?;
     if !missing.is_empty() {
-        return Ok(match &work.set {
+        return Ok(match &member_change.set {
             Some(_) => StepCheck::Needed,
             None => StepCheck::Blocked(
                 StepFailure::new(format!("certificates are missing: {}", missing.join(", ")))
@@ -54,16 +60,18 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
             ),
         });
     }
-    let Some(set) = &work.set else {
+    let Some(set) = &member_change.set else {
         return Ok(StepCheck::Done("present on the machine".to_owned()));
     };
-    let (_opened, archive) =
-        set.read_verified_archive(&work.home.host, &work.cx.site.backup_keys)?;
-    for entry in kopsrun_backup::select_entries(archive, &paths_in_set(work, set)) {
+    let (_opened, archive) = set.read_verified_archive(
+        &member_change.target.host,
+        &member_change.cx.site.backup_keys,
+    )?;
+    for entry in kopsrun_backup::select_entries(archive, &paths_in_set(member_change, set)) {
         if entry.sha256.is_empty() {
             continue;
         }
-        let there = read(&work.remote, &entry.path).await?;
+        let there = read(&member_change.remote, &entry.path).await?;
         let hash: Option<String> = there.map(|c| hex::encode(Sha256::digest(c.expose())));
         if hash.as_ref() != Some(&entry.sha256) {
             return Ok(StepCheck::Needed);
@@ -76,20 +84,22 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
 }
 
 /// etcd would start with certificates that its peers refuse, so what is still wrong is said here.
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    install(work).await?;
-    let template = &work.template_member;
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    install(member_change).await?;
+    let template = &member_change.template_member;
     let live = LiveAuthorities::read(&template.remote, &template.settings).await?;
-    let settings = new_member_settings(template, &work.home);
+    let settings = new_member_settings(template, &member_change.target);
     let verdicts =
-        check_member_certificates(&work.remote, &settings, &BTreeSet::new(), &live).await?;
+        check_member_certificates(&member_change.remote, &settings, &BTreeSet::new(), &live)
+            .await?;
     let faulty = verdicts.iter().filter(|verdict| !verdict.wrong.is_empty());
     let mut faults = Vec::from_iter(
         faulty.map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", "))),
     );
-    if faults.is_empty() && work.issues {
-        let (shares, adoption) = issue(&work.cx.site, template, &work.home).await?;
-        let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
+    if faults.is_empty() && member_change.issues {
+        let (shares, adoption) =
+            issue(&member_change.cx.site, template, &member_change.target).await?;
+        let missing = credentials::missing_files(&shares, &member_change.remote, &adoption).await?;
         faults.extend(
             missing
                 .iter()
@@ -97,44 +107,50 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         );
     } else if faults.is_empty() {
         faults.extend(
-            absent(work)
+            absent(member_change)
                 .await?
                 .iter()
                 .map(|path| format!("{path} is missing")),
         );
     }
-    match faults.is_empty() {
-        true => Ok(()),
-        false => Err(StepFailure::new(format!(
+    if faults.is_empty() {
+        Ok(())
+    } else {
+        Err(StepFailure::new(format!(
             "the certificates on {} can't be used: {}",
-            work.home.host,
+            member_change.target.host,
             faults.join("; ")
-        ))),
+        )))
     }
 }
 
-async fn install(work: &MembershipContext) -> Result<(), StepFailure> {
-    if work.issues {
-        let (shares, adoption) = issue(&work.cx.site, &work.template_member, &work.home).await?;
-        let signer = &work.template_member.remote;
-        return credentials::place(&shares, &work.remote, signer, &adoption).await;
+async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    if member_change.issues {
+        let (shares, adoption) = issue(
+            &member_change.cx.site,
+            &member_change.template_member,
+            &member_change.target,
+        )
+        .await?;
+        let signer = &member_change.template_member.remote;
+        return credentials::place(&shares, &member_change.remote, signer, &adoption).await;
     }
-    let Some(set) = &work.set else {
+    let Some(set) = &member_change.set else {
         return Ok(());
     };
     let options = RestoreOptions {
-        only: paths_in_set(work, set),
-        keys: work.cx.site.backup_keys.clone(),
+        only: paths_in_set(member_change, set),
+        keys: member_change.cx.site.backup_keys.clone(),
         ..RestoreOptions::default()
     };
     // Compared with the live authority when the plan was made.
     let live = BTreeMap::new();
     kopsrun_backup::restore(
         set,
-        &work.remote,
+        &member_change.remote,
         &live,
         &options,
-        &DetailSink(&work.cx.run),
+        &DetailSink(&member_change.cx.run),
     )
     .await
     .map(drop)
@@ -160,10 +176,10 @@ impl EventSink for DetailSink<'_> {
 }
 
 /// What the machine gets from a set. The lost machine may have named any path, so the healthy member's settings choose the directories.
-fn paths_in_set(work: &MembershipContext, set: &BackupSet) -> Vec<String> {
-    let settings = new_member_settings(&work.template_member, &work.home);
+fn paths_in_set(member_change: &MembershipContext, set: &BackupSet) -> Vec<String> {
+    let settings = new_member_settings(&member_change.template_member, &member_change.target);
     let named = named_paths(&settings);
-    let archive = set.manifest.node(&work.home.host);
+    let archive = set.manifest.node(&member_change.target.host);
     let listed = archive
         .into_iter()
         .flat_map(|archive| &archive.etcd_files.certificates);
@@ -178,10 +194,13 @@ fn paths_in_set(work: &MembershipContext, set: &BackupSet) -> Vec<String> {
 }
 
 /// Of the files that etcd's settings name, those that the machine lacks.
-async fn absent(work: &MembershipContext) -> Result<Vec<String>, StepFailure> {
+async fn absent(member_change: &MembershipContext) -> Result<Vec<String>, StepFailure> {
     let mut missing = Vec::new();
-    for path in named_paths(&new_member_settings(&work.template_member, &work.home)) {
-        if read(&work.remote, &path).await?.is_none() {
+    for path in named_paths(&new_member_settings(
+        &member_change.template_member,
+        &member_change.target,
+    )) {
+        if read(&member_change.remote, &path).await?.is_none() {
             missing.push(path);
         }
     }

@@ -13,28 +13,29 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, .. } = names;
-    let sentence =
-        format!("stop any old etcd on {home} and move its data aside, so that it can't come back");
+    let StepNames { target, .. } = names;
+    let sentence = format!(
+        "stop any old etcd on {target} and move its data aside, so that it can't come back"
+    );
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Stop old etcd on {home}, move its data aside"))
+        .title(format!("Stop old etcd on {target}, move its data aside"))
         .sentence(sentence)
 }
 
 /// Done: nothing of an earlier member runs or lies on the machine of the new one.
-pub(super) async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    let look = work.inspect_target().await?;
-    let view = work.etcd.cluster_view().await?;
-    let new = work.new_member().await?;
+pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let look = member_change.inspect_target().await?;
+    let view = member_change.etcd.cluster_view().await?;
+    let new = member_change.new_member().await?;
     let found = (look.running, look.data());
     Ok(step_rules::check_fence(
-        &work.home.host,
+        &member_change.target.host,
         found,
         &view,
         new.as_ref(),
     ))
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    work.fence_host(&work.remote).await
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    member_change.fence_host(&member_change.remote).await
 }

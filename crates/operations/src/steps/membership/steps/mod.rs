@@ -82,7 +82,7 @@ impl PlanInput<'_> {
 #[derive(Debug, Default)]
 pub(super) struct StepNames {
     pub(super) node: String,
-    pub(super) home: String,
+    pub(super) target: String,
     pub(super) address: String,
 }
 

@@ -18,41 +18,55 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, .. } = names;
+    let StepNames { target, .. } = names;
     let sentence = format!(
-        "install the etcd binary, settings and service on {home} as on the other members, without starting etcd"
+        "install the etcd binary, settings and service on {target} as on the other members, without starting etcd"
     );
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Install and configure etcd on {home}"))
+        .title(format!("Install and configure etcd on {target}"))
         .sentence(sentence)
 }
 
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.missing_prerequisite().await? {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    Ok(match member_change.missing_prerequisite().await? {
         None => StepCheck::Done("binary, settings and service are in place".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    let look = work.inspect_target().await?;
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    let look = member_change.inspect_target().await?;
     let TemplateMember {
         remote, service, ..
-    } = &work.template_member;
+    } = &member_change.template_member;
     let mut more = Vec::new();
     // The operator may name a program with -e etcd_binary=PATH.
-    if work.lacks_program(&look) && !work.cx.site.request.extra_vars.contains_key("etcd_binary") {
-        more.push(("etcd_programs", json!(fetch_binaries(work, true).await?)));
+    if member_change.lacks_program(&look)
+        && !member_change
+            .cx
+            .site
+            .request
+            .extra_vars
+            .contains_key("etcd_binary")
+    {
+        more.push((
+            "etcd_programs",
+            json!(fetch_binaries(member_change, true).await?),
+        ));
     } else if service.is_in_docker() {
-        more.push(("etcd_programs", json!(fetch_binaries(work, false).await?)));
+        more.push((
+            "etcd_programs",
+            json!(fetch_binaries(member_change, false).await?),
+        ));
     }
     if service.is_in_docker() && !look.has_runtime {
         more.push(("etcd_packages", json!(find_docker_packages(remote).await?)));
     }
     if !service.pod {
-        more.push(("etcd_files", list_files(work).await?));
+        more.push(("etcd_files", list_files(member_change).await?));
     }
-    work.run_playbook_tag(&work.home.host, "prepare", &more)
+    member_change
+        .run_playbook_tag(&member_change.target.host, "prepare", &more)
         .await
 }
 
@@ -80,10 +94,10 @@ done 2>/dev/null | sort -u"#;
 }
 
 /// The new member's files, with the mode and the owner that they have on the template member.
-async fn list_files(work: &MembershipContext) -> Result<Json, StepFailure> {
-    let files = work.member_files().await?;
+async fn list_files(member_change: &MembershipContext) -> Result<Json, StepFailure> {
+    let files = member_change.member_files().await?;
     let paths: Vec<&str> = files.iter().map(|(path, _)| path.as_str()).collect();
-    let originals = host_files::files(&work.template_member.remote, &paths).await?;
+    let originals = host_files::files(&member_change.template_member.remote, &paths).await?;
     let entry = |(path, text): &(String, String)| {
         // The original is a link.
         let usual = || {
@@ -106,19 +120,19 @@ async fn list_files(work: &MembershipContext) -> Result<Json, StepFailure> {
 
 /// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
 async fn fetch_binaries(
-    work: &MembershipContext,
+    member_change: &MembershipContext,
     with_etcd: bool,
 ) -> Result<Vec<Json>, StepFailure> {
     let (remote, program) = (
-        &work.template_member.remote,
-        work.template_member.service.program(),
+        &member_change.template_member.remote,
+        member_change.template_member.service.program(),
     );
-    let fits = copy_binary::check_same_architecture(remote, &work.remote).await;
+    let fits = copy_binary::check_same_architecture(remote, &member_change.remote).await;
     fits.map_err(|why| {
         why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
     })?;
-    let text = format!("copying etcd from {}", work.template_member.host);
-    work.cx.progress(text);
+    let text = format!("copying etcd from {}", member_change.template_member.host);
+    member_change.cx.progress(text);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
     let beside = format!(
         "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",
@@ -130,7 +144,10 @@ async fn fetch_binaries(
         .into_iter()
         .filter(|path| beside.lines().any(|line| line == path));
     let paths: Vec<String> = tools.chain(with_etcd.then(|| program.clone())).collect();
-    let (cache_dir, mut fetched) = (copy_binary::binary_cache_dir(&work.cx.run), Vec::new());
+    let (cache_dir, mut fetched) = (
+        copy_binary::binary_cache_dir(&member_change.cx.run),
+        Vec::new(),
+    );
     for path in paths {
         let copy = cache_dir.entry(path.rsplit('/').next().unwrap_or(&path));
         copy_binary::download_binary(remote, &path, &copy).await?;

@@ -13,16 +13,17 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, .. } = names;
-    let sentence = format!("promote the learner on {home} to a voter, which counts towards quorum");
+    let StepNames { target, .. } = names;
+    let sentence =
+        format!("promote the learner on {target} to a voter, which counts towards quorum");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Promote {home} to a voter"))
+        .title(format!("Promote {target} to a voter"))
         .sentence(sentence)
         .point_of_no_return()
 }
 
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.new_member().await? {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    Ok(match member_change.new_member().await? {
         Some(m) if !m.learner => StepCheck::Done(format!("{:x} is a voter", m.id)),
         Some(_) => StepCheck::Needed,
         None => StepCheck::Blocked(StepFailure::new(
@@ -31,11 +32,11 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    work.cx.verify_cluster_lock().await?;
-    let new_node = work
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    member_change.cx.verify_cluster_lock().await?;
+    let new_node = member_change
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
-    Ok(work.etcd.promote(new_node.id).await?)
+    Ok(member_change.etcd.promote(new_node.id).await?)
 }

@@ -49,11 +49,11 @@ pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
         .point_of_no_return()
 }
 
-async fn check<C: MemberRemoval>(work: &C) -> Result<StepCheck, StepFailure> {
-    let Some((etcd, id)) = work.leaving_member() else {
+async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, StepFailure> {
+    let Some((etcd, id)) = member_change.leaving_member() else {
         return Ok(StepCheck::Done("not in the member list".to_owned()));
     };
-    let view = wait_for_view(etcd, work.cx(), |_| true).await?;
+    let view = wait_for_view(etcd, member_change.cx(), |_| true).await?;
     if view.stale {
         return Ok(StepCheck::Blocked(quorum_lost()));
     }
@@ -62,25 +62,25 @@ async fn check<C: MemberRemoval>(work: &C) -> Result<StepCheck, StepFailure> {
 }
 
 /// A refusal comes from here, not from `check`: it changes nothing, so the steps before it are undone.
-async fn run<C: MemberRemoval>(work: &C) -> Result<(), StepFailure> {
-    let Some((etcd, id)) = work.leaving_member() else {
+async fn run<C: MemberRemoval>(member_change: &C) -> Result<(), StepFailure> {
+    let Some((etcd, id)) = member_change.leaving_member() else {
         return Ok(());
     };
     // A member that has just become a voter may cost the others a moment.
-    let view = wait_for_view(etcd, work.cx(), |view| {
+    let view = wait_for_view(etcd, member_change.cx(), |view| {
         view.by_id(id).is_none_or(|seen| {
             seen.member.learner || quorum::may_remove(view.voters(), !seen.healthy()).is_ok()
         })
     })
     .await?;
-    work.cx().check_cancelled()?;
+    member_change.cx().check_cancelled()?;
     if view.stale {
         return Err(quorum_lost());
     }
     let Some(member) = view.by_id(id) else {
         return Ok(());
     };
-    work.check_removal(&view, member).await?;
+    member_change.check_removal(&view, member).await?;
     members::remove_by_id(etcd, &view, id).await
 }
 
@@ -120,13 +120,13 @@ impl MemberRemoval for MembershipContext {
     ) -> Result<(), StepFailure> {
         step_rules::removal(&self.node.host, self.branch, view, member)?;
         // Proof that the old member can't come back: the machine at its address is in our hands, without etcd or its data.
-        if self.branch == MembershipOrder::RemoveFirst && self.home.host == self.node.host {
+        if self.branch == MembershipOrder::RemoveFirst && self.target.host == self.node.host {
             match super::fence::check(self).await? {
                 StepCheck::Done(_) => {}
                 StepCheck::Needed => {
-                    let home = &self.home.host;
+                    let target = &self.target.host;
                     return Err(StepFailure::new(format!(
-                        "an old etcd process or its data has reappeared on {home}"
+                        "an old etcd process or its data has reappeared on {target}"
                     )));
                 }
                 StepCheck::Blocked(why) => return Err(why),

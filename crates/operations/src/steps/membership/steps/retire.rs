@@ -23,20 +23,21 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 }
 
 /// Done: the removed member's etcd is stopped, or its machine is out of reach and out of the cluster.
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    let Some(remote) = &work.old_remote else {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let Some(remote) = &member_change.old_remote else {
         return Ok(StepCheck::Done(format!(
             "{} is unreachable; its member can't rejoin",
-            work.node.host
+            member_change.node.host
         )));
     };
-    let look = inspect_machine::inspect_machine(remote, &work.template_member.service).await?;
+    let look =
+        inspect_machine::inspect_machine(remote, &member_change.template_member.service).await?;
     Ok(match look.data() {
         DataDirState::None if !look.running => {
             StepCheck::Done("no etcd process, no data".to_owned())
         }
         DataDirState::Of(identity)
-            if work
+            if member_change
                 .etcd
                 .members()
                 .await?
@@ -45,20 +46,20 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
         {
             StepCheck::Blocked(StepFailure::new(format!(
                 "{} has the data of a current etcd member",
-                work.node.host
+                member_change.node.host
             )))
         }
         _ => StepCheck::Needed,
     })
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     assert!(
-        work.branch == MembershipOrder::LearnerFirst,
+        member_change.branch == MembershipOrder::LearnerFirst,
         "only a member elsewhere is retired"
     );
-    match &work.old_remote {
-        Some(remote) => work.fence_host(remote).await,
+    match &member_change.old_remote {
+        Some(remote) => member_change.fence_host(remote).await,
         None => Ok(()),
     }
 }

@@ -24,17 +24,17 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
-    let StepNames { home, .. } = names;
-    let sentence = format!("start etcd on {home} with the initial cluster state 'existing'");
+    let StepNames { target, .. } = names;
+    let sentence = format!("start etcd on {target} with the initial cluster state 'existing'");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Start etcd on {home}"))
+        .title(format!("Start etcd on {target}"))
         .sentence(sentence)
         .undo(undo)
 }
 
 /// Done: the new member has told its name and answers.
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    let Some(new) = work.new_member().await? else {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let Some(new) = member_change.new_member().await? else {
         return Ok(StepCheck::Blocked(StepFailure::new(
             "the new member is no longer in the member list",
         )));
@@ -42,7 +42,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     if !new.has_started() {
         return Ok(StepCheck::Needed);
     }
-    let seen = work.etcd.member_health(new).await;
+    let seen = member_change.etcd.member_health(new).await;
     Ok(match seen.health {
         MemberHealth::Healthy { .. } | MemberHealth::Learning => {
             StepCheck::Done("joined the cluster and answers".to_owned())
@@ -51,24 +51,32 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     // Data that aren't the newcomer's would keep it from joining, or worse.
-    if !matches!(super::fence::check(work).await?, StepCheck::Done(_)) {
+    if !matches!(
+        super::fence::check(member_change).await?,
+        StepCheck::Done(_)
+    ) {
         return Err(StepFailure::new(format!(
             "the data directory on {} has data of an old member",
-            work.home.host
+            member_change.target.host
         )));
     }
-    work.run_playbook_tag(&work.home.host, "start", &[]).await?;
-    let mut wait = work.cx.wait().begin(&format!("{} to join", work.home.host));
-    let limit = if work.template_member.service.image().is_some() {
+    member_change
+        .run_playbook_tag(&member_change.target.host, "start", &[])
+        .await?;
+    let mut wait = member_change
+        .cx
+        .wait()
+        .begin(&format!("{} to join", member_change.target.host));
+    let limit = if member_change.template_member.service.image().is_some() {
         START_POD
     } else {
         START
     };
-    while !matches!(check(work).await?, StepCheck::Done(_)) {
+    while !matches!(check(member_change).await?, StepCheck::Done(_)) {
         if wait.elapsed() > limit {
-            return Err(didnt_start(work, limit).await);
+            return Err(didnt_start(member_change, limit).await);
         }
         wait.pause(PAUSE, "").await?;
     }
@@ -76,25 +84,36 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 }
 
 /// A learner's process and data are of no use once the learner is removed. A voter is left alone.
-async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
-    if work.new_member().await?.is_some_and(|m| !m.learner) {
+async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
+    if member_change
+        .new_member()
+        .await?
+        .is_some_and(|m| !m.learner)
+    {
         return Ok("etcd keeps running: the member is a voter".to_owned());
     }
-    let look = work.inspect_target().await?;
+    let look = member_change.inspect_target().await?;
     // A pod that isn't there yet may come: the kubelet has its manifest.
-    if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
+    if !member_change.template_member.service.pod
+        && !look.running
+        && look.data() == DataDirState::None
+    {
         return Ok("etcd is not running".to_owned());
     }
-    work.fence_host(&work.remote).await?;
+    member_change.fence_host(&member_change.remote).await?;
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 
-async fn didnt_start(work: &MembershipContext, limit: Duration) -> StepFailure {
-    let service = &work.template_member.service;
-    let log = work.remote.script(&service.log()).await.unwrap_or_default();
+async fn didnt_start(member_change: &MembershipContext, limit: Duration) -> StepFailure {
+    let service = &member_change.template_member.service;
+    let log = member_change
+        .remote
+        .script(&service.log())
+        .await
+        .unwrap_or_default();
     let mut failure = StepFailure::new(format!(
         "etcd on {} didn't join within {} s",
-        work.home.host,
+        member_change.target.host,
         limit.as_secs()
     ))
     .hint(service.advice());

@@ -25,21 +25,25 @@ fn define(_: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    let verified = work.verified.get().cloned();
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+    let verified = member_change.verified.get().cloned();
     Ok(verified.map_or(StepCheck::Needed, StepCheck::Done))
 }
 
-async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    let mut wait = work.cx.wait().uninterruptible().begin("etcd to be healthy");
+async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    let mut wait = member_change
+        .cx
+        .wait()
+        .uninterruptible()
+        .begin("etcd to be healthy");
     loop {
-        let judged = match work.etcd.cluster_view().await {
-            Ok(view) => check_result(work, &view).await,
+        let judged = match member_change.etcd.cluster_view().await {
+            Ok(view) => check_result(member_change, &view).await,
             Err(error) => Err(error.into()),
         };
         match judged {
             Ok(sentence) => {
-                work.verified.get_or_init(|| sentence);
+                member_change.verified.get_or_init(|| sentence);
                 return Ok(());
             }
             Err(why) if wait.elapsed() > SETTLE => return Err(why),
@@ -49,13 +53,16 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 }
 
 /// Everything that has to be true in the end; the error names the first thing that isn't.
-async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<String, StepFailure> {
+async fn check_result(
+    member_change: &MembershipContext,
+    view: &ClusterView,
+) -> Result<String, StepFailure> {
     let no = |text: String| Err(StepFailure::new(text));
     let voters = view.voters();
     if view.stale {
         return no("quorum is lost".to_owned());
     }
-    if let Some(old) = work.old.as_ref().and_then(|o| view.by_id(o.id)) {
+    if let Some(old) = member_change.old.as_ref().and_then(|o| view.by_id(o.id)) {
         return no(format!(
             "the old member {:x} is still in the member list",
             old.member.id
@@ -64,11 +71,11 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
     if voters.learners > 0 {
         return no("there is still a learner".to_owned());
     }
-    if voters.total != work.voters {
+    if voters.total != member_change.voters {
         return no(format!(
             "the cluster has {}, expected {}",
             count_of(voters.total, "voter"),
-            work.voters
+            member_change.voters
         ));
     }
     if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
@@ -85,18 +92,21 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
         return no(format!("alarms: {}", view.alarms.join(", ")));
     }
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
-    let Some(new) = work.home.find(members.iter()) else {
-        return no(format!("{} is not an etcd member", work.home.host));
+    let Some(new) = member_change.target.find(members.iter()) else {
+        return no(format!(
+            "{} is not an etcd member",
+            member_change.target.host
+        ));
     };
-    if let Some(mark) = &work.mark
-        && work.etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
+    if let Some(mark) = &member_change.mark
+        && member_change.etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
     {
         return no(format!(
             "{} is missing a key that was written before the change",
-            work.home.host
+            member_change.target.host
         ));
     }
-    let (revision, same) = work.etcd.compare_hashes(&members).await?;
+    let (revision, same) = member_change.etcd.compare_hashes(&members).await?;
     if !same {
         return Err(StepFailure::new(format!(
             "the members have different data at revision {revision}"

@@ -15,30 +15,30 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .undo(undo)
 }
 
-async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let Some(node) = work.node().await? else {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let Some(node) = removal.node().await? else {
         return Ok(already_gone());
     };
     Ok(match cordoned_by(&node) {
         None => StepCheck::Needed,
-        Some(cordon) if cordon.by == work.mark => StepCheck::Done("cordoned".to_owned()),
+        Some(cordon) if cordon.by == removal.mark => StepCheck::Done("cordoned".to_owned()),
         // Left by a run that died: from now on it is this run's to take back.
         Some(cordon) if maintenance_cordon::by_a_run(&cordon) => StepCheck::Needed,
         Some(cordon) => StepCheck::Done(format!("already cordoned by {}", cordon.by)),
     })
 }
 
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    Ok(work.kube.cordon(&work.node, &work.mark).await?)
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    Ok(removal.kube.cordon(&removal.node, &removal.mark).await?)
 }
 
-async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
-    let node = work.node().await?;
+async fn undo(removal: &RemoveContext) -> Result<String, StepFailure> {
+    let node = removal.node().await?;
     node.as_ref().map_or(Ok(()), require_no_deletion)?;
     match node.as_ref().and_then(cordoned_by) {
-        Some(cordon) if cordon.by == work.mark => {
-            work.kube.uncordon(&work.node).await?;
-            Ok(format!("{} is uncordoned", work.node))
+        Some(cordon) if cordon.by == removal.mark => {
+            removal.kube.uncordon(&removal.node).await?;
+            Ok(format!("{} is uncordoned", removal.node))
         }
         Some(cordon) => Ok(format!("stays cordoned by {}", cordon.by)),
         None => Ok("not cordoned".to_owned()),

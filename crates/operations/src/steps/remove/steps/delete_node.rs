@@ -16,8 +16,8 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .point_of_no_return()
 }
 
-async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.node().await? {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    Ok(match removal.node().await? {
         None => already_gone(),
         // From the request on it can go at any moment, so it must never take pods again.
         Some(node) => {
@@ -27,28 +27,29 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
 }
 
 /// Looked at again at the last moment: a kubelet that speaks would bring the node back at once.
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    if work.remote.is_none() {
-        require_unreachable(work).await?;
-    } else if super::stop_kubelet::check(work).await? == StepCheck::Needed {
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    if removal.remote.is_none() {
+        require_unreachable(removal).await?;
+    } else if super::stop_kubelet::check(removal).await? == StepCheck::Needed {
         return Err(StepFailure::new(format!(
             "the kubelet on {} is running again",
-            work.node
+            removal.node
         )));
     } else {
         // A stopped kubelet leaves its containers running; Kubernetes starts their pods elsewhere as soon as the node has gone.
-        crate::steps::leave::end_pods(&work.cx, work.machine()?).await?;
+        crate::steps::leave::end_pods(&removal.cx, removal.machine()?).await?;
     }
-    work.kube.delete_node(&work.node).await?;
+    removal.kube.delete_node(&removal.node).await?;
     let look = async || {
-        Ok(work
+        Ok(removal
             .node()
             .await?
             .map_or(Ok(()), |node| Err(finalizers(&node))))
     };
-    let late = |left: String| finalizer_failure(&work.node, &left);
-    let limit = Duration::from_secs(work.drain.timeout);
-    work.cx
+    let late = |left: String| finalizer_failure(&removal.node, &left);
+    let limit = Duration::from_secs(removal.drain.timeout);
+    removal
+        .cx
         .wait()
         .until("finalizers", (PAUSE, limit), look, late)
         .await

@@ -15,21 +15,21 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let settings = &work.drain;
+pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let settings = &removal.drain;
     Ok(
-        match drain::count_remaining_pods(&work.kube, &work.node, settings).await? {
+        match drain::count_remaining_pods(&removal.kube, &removal.node, settings).await? {
             0 => StepCheck::Done("no pods left to evict".to_owned()),
             _ => StepCheck::Needed,
         },
     )
 }
 
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    let settings = &work.drain;
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    let settings = &removal.drain;
     for _ in 0..FLAPS {
-        drain::drain(&work.kube, &work.node, settings, work.cx.wait()).await?;
-        if drain::count_remaining_pods(&work.kube, &work.node, settings).await? == 0 {
+        drain::drain(&removal.kube, &removal.node, settings, removal.cx.wait()).await?;
+        if drain::count_remaining_pods(&removal.kube, &removal.node, settings).await? == 0 {
             break;
         }
     }

@@ -14,11 +14,11 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    require_unreachable(work).await?;
-    let survey = work.drain.survey(&work.kube, &work.node).await?;
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    require_unreachable(removal).await?;
+    let survey = removal.drain.survey(&removal.kube, &removal.node).await?;
     for pod in &survey.evict {
-        work.kube.forget(pod).await?;
+        removal.kube.forget(pod).await?;
     }
     Ok(())
 }

@@ -15,17 +15,17 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 /// Without its kubeconfig no kubelet comes back.
-async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     use kopsrun_cluster::host_access::HostAccess;
-    let path = read_machine(work.machine()?).await?.kubelet_kubeconfig();
-    let there = work.machine()?.read(&path).await;
-    let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", work.node)))?;
+    let path = read_machine(removal.machine()?).await?.kubelet_kubeconfig();
+    let there = removal.machine()?.read(&path).await;
+    let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", removal.node)))?;
     Ok(match there {
         None => StepCheck::Done("the kubelet's kubeconfig is deleted".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
 
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    work.run_playbook_tag("reset").await
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    removal.run_playbook_tag("reset").await
 }

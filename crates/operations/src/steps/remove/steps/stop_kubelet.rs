@@ -15,38 +15,39 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .undo(undo)
 }
 
-pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let services = work.services().join(" ");
+pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let services = removal.services().join(" ");
     let script = format!(
         "systemctl is-active {services}; systemctl is-enabled {services} 2>/dev/null; exit 0"
     );
-    let output = work.machine()?.script(&script).await?;
+    let output = removal.machine()?.script(&script).await?;
     let words: Vec<&str> = output.split_whitespace().collect();
     let comes_back = words
         .iter()
         .any(|word| matches!(*word, "active" | "activating" | "reloading" | "enabled"));
-    Ok(match comes_back {
-        true => StepCheck::Needed,
-        false => StepCheck::Done("stopped and disabled".to_owned()),
+    Ok(if comes_back {
+        StepCheck::Needed
+    } else {
+        StepCheck::Done("stopped and disabled".to_owned())
     })
 }
 
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    work.stop_components().await
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    removal.stop_components().await
 }
 
-async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
-    match work.node().await {
+async fn undo(removal: &RemoveContext) -> Result<String, StepFailure> {
+    match removal.node().await {
         Ok(Some(node)) => require_no_deletion(&node)?,
         Ok(None) => {
             return Err(StepFailure::new(format!(
                 "the node {} no longer exists, and its kubelet would register it again",
-                work.node
+                removal.node
             )));
         }
         // The API server may be among the services that were stopped.
         Err(_) => {}
     }
-    work.run_playbook_tag("start").await?;
+    removal.run_playbook_tag("start").await?;
     Ok("the kubelet is running again".to_owned())
 }

@@ -14,13 +14,17 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let attached = work.kube.attached_volumes(&work.node).await?;
+async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let attached = removal.kube.attached_volumes(&removal.node).await?;
     if attached.is_empty() {
         return Ok(StepCheck::Done("no volumes attached".to_owned()));
     }
     // Nobody unmounts them there. Kubernetes takes them away by force when the node has gone.
-    if work.node().await?.is_none_or(|node| is_unreachable(&node)) {
+    if removal
+        .node()
+        .await?
+        .is_none_or(|node| is_unreachable(&node))
+    {
         return Ok(StepCheck::Done(format!(
             "the kubelet is unreachable: Kubernetes detaches {} a few minutes after the node is deleted",
             attached.join(", ")
@@ -29,23 +33,25 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::Needed)
 }
 
-async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let look = async || {
-        let attached = work.kube.attached_volumes(&work.node).await?;
-        Ok(match attached.is_empty() {
-            true => Ok(()),
-            false => Err(attached.join(", ")),
+        let attached = removal.kube.attached_volumes(&removal.node).await?;
+        Ok(if attached.is_empty() {
+            Ok(())
+        } else {
+            Err(attached.join(", "))
         })
     };
     let late = |volumes| {
         StepFailure::new(format!(
             "volumes are still attached to {}: {volumes}",
-            work.node
+            removal.node
         ))
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
-    let limit = Duration::from_secs(work.drain.timeout);
-    work.cx
+    let limit = Duration::from_secs(removal.drain.timeout);
+    removal
+        .cx
         .wait()
         .until("volumes to detach", (PAUSE, limit), look, late)
         .await

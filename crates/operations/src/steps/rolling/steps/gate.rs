@@ -5,14 +5,14 @@ use crate::engine::{SharedStep, StepFailure};
 use crate::steps::rolling::RollingContext;
 use std::sync::Arc;
 
-pub(crate) fn step(work: &Arc<RollingContext>) -> SharedStep {
+pub(crate) fn step(rollout: &Arc<RollingContext>) -> SharedStep {
     StepDefinition::once("gate", run)
         .title("Check that maintenance may start")
         .sentence("check the maintenance window, the Prometheus gate and kured's lock")
-        .bind_context(work)
+        .bind_context(rollout)
 }
 
-async fn run(work: &RollingContext) -> Result<String, StepFailure> {
-    work.can_go_on(&[], false).await?;
+async fn run(rollout: &RollingContext) -> Result<String, StepFailure> {
+    rollout.can_go_on(&[], false).await?;
     Ok("checks passed".to_owned())
 }

@@ -5,16 +5,16 @@ use crate::engine::{SharedStep, StepFailure};
 use crate::steps::rolling::RollingContext;
 use std::sync::Arc;
 
-pub(crate) fn step(work: &Arc<RollingContext>, what: &str) -> SharedStep {
-    StepDefinition::once(&format!("stage{}", work.step_suffix), run)
+pub(crate) fn step(rollout: &Arc<RollingContext>, what: &str) -> SharedStep {
+    StepDefinition::once(&format!("stage{}", rollout.step_suffix), run)
         .title(format!("Stage {what} on all machines"))
         .sentence(format!(
             "put {what} on all selected machines; nothing is installed yet"
         ))
-        .bind_context(work)
+        .bind_context(rollout)
 }
 
-async fn run(work: &RollingContext) -> Result<String, StepFailure> {
-    work.change.stage(work).await?;
+async fn run(rollout: &RollingContext) -> Result<String, StepFailure> {
+    rollout.change.stage(rollout).await?;
     Ok("staged and checked".to_owned())
 }

@@ -21,7 +21,7 @@ enum NodeProgress {
 
 struct NodeWave {
     id: String,
-    work: Arc<RollingContext>,
+    rollout: Arc<RollingContext>,
     targets: Vec<RollingTarget>,
     /// By host.
     half_way: Mutex<BTreeMap<String, NodeProgress>>,
@@ -29,28 +29,34 @@ struct NodeWave {
 
 /// `what` happens between drain and uncordon. What is wrong with the hooks is found now.
 pub(crate) fn step(
-    work: &Arc<RollingContext>,
+    rollout: &Arc<RollingContext>,
     targets: Vec<RollingTarget>,
     title: String,
     what: &str,
 ) -> Result<SharedStep, StepFailure> {
     let names = names(&targets);
-    let sentence = match targets.iter().any(|target| target.is_node) {
-        true => format!(
+    let sentence = if targets.iter().any(|target| target.is_node) {
+        format!(
             "{}: cordon, drain, {what}, wait until healthy, uncordon",
             names.join(", ")
-        ),
-        false => format!("{}: {what}", names.join(", ")),
+        )
+    } else {
+        format!("{}: {what}", names.join(", "))
     };
     let wave = NodeWave {
-        id: format!("{}-{}{}", work.command, names.join("+"), work.step_suffix),
-        work: Arc::clone(work),
+        id: format!(
+            "{}-{}{}",
+            rollout.command,
+            names.join("+"),
+            rollout.step_suffix
+        ),
+        rollout: Arc::clone(rollout),
         targets,
         half_way: Mutex::default(),
     };
     if let Some(first) = wave.targets.first() {
-        let hooks = &work.options.hooks;
-        hooks.check(&work.cx, wave.hook_variables(first))?;
+        let hooks = &rollout.options.hooks;
+        hooks.check(&rollout.cx, wave.hook_variables(first))?;
     }
     Ok(StepDefinition::new(&wave.id, check, run)
         .title(title)
@@ -77,18 +83,17 @@ impl RollingContext {
 }
 
 async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
-    let work = &*wave.work;
+    let rollout = &*wave.rollout;
     for target in &wave.targets {
-        let is_out = match target.is_node {
-            true => {
-                work.is_held(&target.name).await?
-                    || readiness::unmet_condition(&work.kube, &target.name, &target.ready)
-                        .await?
-                        .is_some()
-            }
-            false => wave.lock_progress().contains_key(&target.host),
+        let is_out = if target.is_node {
+            rollout.is_held(&target.name).await?
+                || readiness::unmet_condition(&rollout.kube, &target.name, &target.ready)
+                    .await?
+                    .is_some()
+        } else {
+            wave.lock_progress().contains_key(&target.host)
         };
-        if is_out || !work.change.is_applied(work, target).await? {
+        if is_out || !rollout.change.is_applied(rollout, target).await? {
             return Ok(StepCheck::Needed);
         }
     }
@@ -98,28 +103,35 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
 
 /// One node that fails doesn't stop the others in the middle.
 async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
-    let work = &wave.work;
-    if work.probe_worked.get().is_some() && !work.options.pause.is_zero() {
-        work.sleep(work.options.pause, "the pause before the next node to end")
+    let rollout = &wave.rollout;
+    if rollout.probe_worked.get().is_some() && !rollout.options.pause.is_zero() {
+        rollout
+            .sleep(
+                rollout.options.pause,
+                "the pause before the next node to end",
+            )
             .await;
     }
     let question = format!("Continue with {}?", names(&wave.targets).join(", "));
-    if work.options.confirm_each && !work.cx.site.confirm(question, Vec::new()).await {
-        work.cx.stop.cancel();
+    if rollout.options.confirm_each && !rollout.cx.site.confirm(question, Vec::new()).await {
+        rollout.cx.stop.cancel();
     }
-    if work.cx.stop.is_cancelled() {
+    if rollout.cx.stop.is_cancelled() {
         return Err(StepFailure::stopped_by_operator());
     }
-    work.can_take_down(&wave.targets).await?;
-    if work.probe_worked.get().is_none() {
-        let works = work.probe(work.cx.wait()).works_on_other_nodes().await;
-        work.probe_worked.get_or_init(|| works);
+    rollout.can_take_down(&wave.targets).await?;
+    if rollout.probe_worked.get().is_none() {
+        let works = rollout
+            .probe(rollout.cx.wait())
+            .works_on_other_nodes()
+            .await;
+        rollout.probe_worked.get_or_init(|| works);
     }
     for target in &wave.targets {
-        work.check_node_works(target).await?;
+        rollout.check_node_works(target).await?;
     }
     // Those checks may have taken minutes.
-    work.can_take_down(&wave.targets).await?;
+    rollout.can_take_down(&wave.targets).await?;
     let each = wave.targets.iter().map(|target| async {
         let result = wave.change_node(target).await;
         let mut half_way = wave.lock_progress();
@@ -135,13 +147,13 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
 
 /// Nodes whose software is the old one are in service again. The others wait for a decision.
 async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
-    let (work, half_way) = (&*wave.work, wave.lock_progress().clone());
+    let (rollout, half_way) = (&*wave.rollout, wave.lock_progress().clone());
     let (mut released, mut stuck, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
     for target in &wave.targets {
         match half_way.get(&target.host) {
             Some(NodeProgress::Held) => {
-                released.push(maintenance_cordon::release(&work.kube, &target.name).await?);
-                work.change.note_service(work, &target.host, true)?;
+                released.push(maintenance_cordon::release(&rollout.kube, &target.name).await?);
+                rollout.change.note_service(rollout, &target.host, true)?;
             }
             Some(NodeProgress::Changed(why)) => {
                 stuck.push(target.host.as_str());
@@ -157,7 +169,7 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
         "software may already have been changed on a node that then failed: {}",
         reasons.join("; ")
     ));
-    Err(work
+    Err(rollout
         .change
         .rollback_hint(&stuck)
         .into_iter()
@@ -171,66 +183,75 @@ impl NodeWave {
 
     fn hook_variables<'a>(&'a self, target: &'a RollingTarget) -> HookVariables<'a> {
         HookVariables {
-            operation: self.work.command,
+            operation: self.rollout.command,
             host: &target.host,
             step: &self.id,
         }
     }
 
     async fn hook(&self, moment: HookMoment, target: &RollingTarget) -> Result<(), StepFailure> {
-        let work = &self.work;
-        work.options
+        let rollout = &self.rollout;
+        rollout
+            .options
             .hooks
-            .run(moment, &work.cx, self.hook_variables(target))
+            .run(moment, &rollout.cx, self.hook_variables(target))
             .await
     }
 
     /// All of it, however far an earlier run came: what Kubernetes says of a node is old when its kubelet is silent.
     async fn change_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
-        let (work, name, host) = (&*self.work, &target.name, &target.host);
+        let (rollout, name, host) = (&*self.rollout, &target.name, &target.host);
         // One that an earlier run has left out of service may be half changed: it stays out when this run gives up.
-        if target.is_node && !work.is_held(name).await? {
+        if target.is_node && !rollout.is_held(name).await? {
             self.lock_progress()
                 .insert(host.clone(), NodeProgress::Held);
         }
         self.hook(HookMoment::Before, target).await?;
-        work.change.note_service(work, host, false)?;
+        rollout.change.note_service(rollout, host, false)?;
         let mut ready = target.ready.clone();
         if target.is_node {
-            work.cordon(name).await?;
-            drain::drain(&work.kube, name, &work.options.drain, work.cx.wait()).await?;
-            ready.heartbeat = work.kube.heartbeat(name).await?;
+            rollout.cordon(name).await?;
+            drain::drain(
+                &rollout.kube,
+                name,
+                &rollout.options.drain,
+                rollout.cx.wait(),
+            )
+            .await?;
+            ready.heartbeat = rollout.kube.heartbeat(name).await?;
         }
         self.lock_progress()
             .insert(host.clone(), NodeProgress::Changed(String::new()));
-        work.change.apply(work, target).await?;
+        rollout.change.apply(rollout, target).await?;
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
-            work.probe(work.cx.wait().uninterruptible())
+            rollout
+                .probe(rollout.cx.wait().uninterruptible())
                 .verify_node(
                     host,
-                    work.options.ready_timeout.0,
-                    work.probe_worked.get().copied(),
+                    rollout.options.ready_timeout.0,
+                    rollout.probe_worked.get().copied(),
                 )
                 .await?;
         }
         self.hook(HookMoment::After, target).await?;
         if target.is_node {
-            maintenance_cordon::release(&work.kube, name).await?;
+            maintenance_cordon::release(&rollout.kube, name).await?;
         }
-        work.change.note_service(work, host, true)?;
-        if work.options.soak.is_zero() {
+        rollout.change.note_service(rollout, host, true)?;
+        if rollout.options.soak.is_zero() {
             return Ok(());
         }
-        work.sleep(
-            work.options.soak,
-            &format!("the soak time of {name} to end"),
-        )
-        .await;
+        rollout
+            .sleep(
+                rollout.options.soak,
+                &format!("the soak time of {name} to end"),
+            )
+            .await;
         let fit = self.wait_until_fit(target, &ready).await;
         if fit.is_err() && target.is_node {
-            work.cordon(name).await?;
-            work.change.note_service(work, host, false)?;
+            rollout.cordon(name).await?;
+            rollout.change.note_service(rollout, host, false)?;
         }
         fit
     }
@@ -241,20 +262,20 @@ impl NodeWave {
         target: &RollingTarget,
         ready: &readiness::ReadinessConditions,
     ) -> Result<(), StepFailure> {
-        let work = &self.work;
+        let rollout = &self.rollout;
         let (wait, limit) = (
-            work.cx.wait().uninterruptible(),
-            work.options.ready_timeout.0,
+            rollout.cx.wait().uninterruptible(),
+            rollout.options.ready_timeout.0,
         );
         if target.plane {
-            api::wait_for_apiserver(&work.cx.site, &target.host, limit, wait).await?;
+            api::wait_for_apiserver(&rollout.cx.site, &target.host, limit, wait).await?;
         }
         if target.is_node {
-            readiness::wait(&work.kube, &target.name, ready, limit, wait).await?;
+            readiness::wait(&rollout.kube, &target.name, ready, limit, wait).await?;
         }
         // A new kubelet starts static pods again, some seconds after its node is ready.
         if target.plane {
-            api::wait_for_apiserver(&work.cx.site, &target.host, limit, wait).await?;
+            api::wait_for_apiserver(&rollout.cx.site, &target.host, limit, wait).await?;
         }
         Ok(())
     }

@@ -57,11 +57,12 @@ impl EtcdDirectory {
         shell.args(["-c", &script]).current_dir(path);
         shell.env_clear().env("PATH", "/usr/bin:/bin");
         let output = shell.stdin(Stdio::null()).output().await?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(RemoteHostError::new(
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(RemoteHostError::new(
                 String::from_utf8_lossy(&output.stderr).trim(),
-            )),
+            ))
         }
     }
 

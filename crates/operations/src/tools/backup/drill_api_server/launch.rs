@@ -88,14 +88,15 @@ pub(super) async fn check_memory(
     };
     let free = kernel.memory.map_or(0, |[_, kib]| kib.saturating_mul(1024));
     let needed = snapshot_size.saturating_mul(3).saturating_add(BASE_MEMORY);
-    match free >= needed {
-        true => Ok(()),
-        false => Err(ApiDrillError::Unavailable(format!(
+    if free >= needed {
+        Ok(())
+    } else {
+        Err(ApiDrillError::Unavailable(format!(
             "{} has {} MiB of memory available, but a temporary API server needs {} MiB",
             directory.host_name(),
             free >> 20,
             needed >> 20
-        ))),
+        )))
     }
 }
 
@@ -184,9 +185,10 @@ pub(super) const KILLED: &str = "the temporary API server was killed, probably f
 fn describe_exit(log: &str) -> String {
     let about_keys = ["encryption", "provider", "secret"];
     let lower = log.to_lowercase();
-    match about_keys.iter().any(|word| lower.contains(word)) {
-        true => "it refuses the encryption configuration of the backup set".to_owned(),
-        false => log.replace('\n', " | ").chars().take(600).collect(),
+    if about_keys.iter().any(|word| lower.contains(word)) {
+        "it refuses the encryption configuration of the backup set".to_owned()
+    } else {
+        log.replace('\n', " | ").chars().take(600).collect()
     }
 }
 

@@ -82,7 +82,7 @@ impl ApiServerDrill<'_> {
     async fn read_anywhere(&self, etcd: &TrialResult) -> Result<ApiServerReads, ApiDrillError> {
         let config = self.read_encryption_config().await?;
         let config = config.as_ref();
-        let mut planes = groups::planes(self.site);
+        let mut control_plane_hosts = groups::control_plane_hosts(self.site);
         match etcd {
             TrialResult::Here(_) => {
                 let found = ApiServerProgram::find_on_controller(self.programs, self.version());
@@ -91,8 +91,8 @@ impl ApiServerDrill<'_> {
                     return self.read_in(&directory, &program, config).await;
                 }
             }
-            TrialResult::Node(etcd) if planes.contains(&etcd.remote.name) => {
-                planes.retain(|host| *host != etcd.remote.name);
+            TrialResult::Node(etcd) if control_plane_hosts.contains(&etcd.remote.name) => {
+                control_plane_hosts.retain(|host| *host != etcd.remote.name);
                 if let Some(program) = self.find_on_node(&etcd.remote).await {
                     let directory = EtcdDirectory::on_node(etcd);
                     return self.read_in(&directory, &program, config).await;
@@ -102,10 +102,10 @@ impl ApiServerDrill<'_> {
         }
         // Whoever names the programs wants the drill on the controller.
         if self.programs.configured.is_some() {
-            planes.clear();
+            control_plane_hosts.clear();
         }
         let connect = |host| self.site.host_within(host, CONNECT);
-        let remotes = join_all(planes.iter().map(String::as_str).map(connect)).await;
+        let remotes = join_all(control_plane_hosts.iter().map(String::as_str).map(connect)).await;
         for remote in remotes.into_iter().flatten().flatten() {
             if let Some(reads) = self.read_with_second_etcd(&remote, config).await? {
                 return Ok(reads);
@@ -198,7 +198,11 @@ impl ApiServerDrill<'_> {
 
     /// That of the first control-plane node in the set that has one.
     async fn read_encryption_config(&self) -> Result<Option<Secret<Vec<u8>>>, ApiDrillError> {
-        for plane in self.set.manifest.control_planes(&groups::planes(self.site)) {
+        for plane in self
+            .set
+            .manifest
+            .control_planes(&groups::control_plane_hosts(self.site))
+        {
             let files = self.set.read_api_server(plane, &self.site.backup_keys);
             let files = files.await.map_err(StepFailure::from)?.unwrap_or_default();
             let Some(file) = files.file_of_flag(ENCRYPTION_FLAG) else {

@@ -33,10 +33,7 @@ pub(super) async fn read_all(
     let secrets = list(kube, "/api/v1/secrets", count("secrets"), |_| {}).await;
     reads.secrets = secrets.map_err(|why| {
         failure("Secrets", why)
-            .hint(match has_keys {
-                true => "the encryption configuration in the backup set must have every key that a Secret was written with",
-                false => "the backup set has no encryption configuration, so encrypted Secrets can't be restored from it alone",
-            })
+            .hint(if has_keys { "the encryption configuration in the backup set must have every key that a Secret was written with" } else { "the backup set has no encryption configuration, so encrypted Secrets can't be restored from it alone" })
             .hint("check that all API servers can read all Secrets, then take a new set: kopsrun backup create")
             .hint(crate::tools::backup::drill::ETCD_ONLY_HINT)
     })?;
@@ -110,9 +107,10 @@ async fn list(
             _ => break,
         }
     }
-    match count >= stored {
-        true => Ok(count),
-        false => Err(format!("it lists {count}, but the snapshot has {stored}")),
+    if count >= stored {
+        Ok(count)
+    } else {
+        Err(format!("it lists {count}, but the snapshot has {stored}"))
     }
 }
 

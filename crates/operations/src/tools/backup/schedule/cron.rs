@@ -100,9 +100,10 @@ fn range(
         (one, None) if step.is_some() => (value(one)?, most),
         (one, None) => (value(one)?, value(one)?),
     };
-    match from <= to {
-        true => Ok((from, to, step)),
-        false => Err(wrong()),
+    if from <= to {
+        Ok((from, to, step))
+    } else {
+        Err(wrong())
     }
 }
 

@@ -105,9 +105,12 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
 fn secret_key_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.chars()
-        .map(|c| match c.is_ascii_alphanumeric() || "-_.".contains(c) {
-            true => c,
-            false => '-',
+        .map(|c| {
+            if c.is_ascii_alphanumeric() || "-_.".contains(c) {
+                c
+            } else {
+                '-'
+            }
         })
         .collect()
 }

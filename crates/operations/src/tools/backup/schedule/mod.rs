@@ -55,9 +55,10 @@ impl ScheduledJob {
         let named = words.filter_map(|word| word.strip_prefix("--inventory="));
         // Our own path, or the operator's.
         let named: Vec<PathBuf> = named.map(|path| self.directory.join(path)).collect();
-        match named.is_empty() {
-            true => vec![self.directory.clone()],
-            false => named,
+        if named.is_empty() {
+            vec![self.directory.clone()]
+        } else {
+            named
         }
     }
 
