@@ -65,6 +65,7 @@ mod task_variables;
 mod transport;
 
 pub use list::{PlayListing, PlaybookListing, TaskListing, lint, list};
+pub use prepare::check;
 pub use program_actions::{ActionCall, ProgramActions};
 pub use request::{
     BecomeSettings, FactSettings, GatheringPolicy, OptionalEvents, PlayError, PlaySource,

@@ -172,6 +172,13 @@ struct PreparedPlaybook {
     warnings: Vec<Diagnostic>,
 }
 
+/// Fails with what a run would refuse before its first connection. Unlike [`crate::list`], it checks templates too.
+pub fn check(request: &PlaybookRequest) -> Result<(), PlayError> {
+    read(request, &extra_vars(request))
+        .map(drop)
+        .map_err(PlayError::Refused)
+}
+
 /// Reads everything, checks it, and runs it.
 pub(super) async fn run(
     request: &PlaybookRequest,

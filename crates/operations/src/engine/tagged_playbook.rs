@@ -108,7 +108,7 @@ pub(crate) fn check_edited(
     request: &PlaybookRequest,
     required: &BTreeSet<String>,
 ) -> Result<(), StepFailure> {
-    // Unlike a listing, lint follows includes and refuses modules that kopsrun lacks.
+    // Only lint follows dynamic includes.
     let mut findings = kopsrun_runner::lint(request).into_iter();
     if let Some(error) = findings.find(|finding| finding.rule.level == LintLevel::Error) {
         let place = error.place.map(|place| format!("{place}: "));
@@ -117,6 +117,13 @@ pub(crate) fn check_edited(
             hints: error.hints,
         });
     }
+    kopsrun_runner::check(request).map_err(|error| {
+        let place = error.place().map(|place| format!("{place}: "));
+        StepFailure {
+            message: format!("{}{error}", place.unwrap_or_default()),
+            ..faults(&error)
+        }
+    })?;
     let tags = list_tags(request)?;
     for listing in kopsrun_runner::list(request).map_err(|error| faults(&error))? {
         let file = listing
