@@ -6,7 +6,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::node;
-use crate::steps::maintenance_cordon;
+use crate::steps::{maintenance_cordon, readiness};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
@@ -232,10 +232,13 @@ impl PodProbe<'_> {
         let is_elsewhere = dns
             .iter()
             .any(|pod| node_of(pod).is_some_and(|at| at != node));
-        dns.retain(pod_is_ready);
-        if is_elsewhere && dns.is_empty() {
-            return Err(StepFailure::new("no cluster DNS pod is Ready"));
+        if is_elsewhere && !dns.iter().any(pod_is_ready) {
+            let first = readiness::describe_unready_pod(&dns[0]);
+            return Err(StepFailure::new(format!(
+                "no cluster DNS pod is Ready: {first}"
+            )));
         }
+        dns.retain(pod_is_ready);
         let other = dns
             .iter()
             .filter(|pod| node_of(pod) != Some(node))

@@ -70,7 +70,23 @@ pub async fn unmet_condition(
     }
     let pods = kube.pods_on(name, "").await?;
     let waits = pods.iter().find(|pod| critical(pod) && !pod_is_ready(pod));
-    Ok(waits.map(|pod| format!("the pod {} is not Ready", label(pod))))
+    Ok(waits.map(describe_unready_pod))
+}
+
+/// With the kubelet's reason, such as `CrashLoopBackOff` or `ImagePullBackOff`, where it gives one.
+pub(crate) fn describe_unready_pod(pod: &Pod) -> String {
+    let containers = pod.status.iter().flat_map(|status| {
+        let first = status.init_container_statuses.iter().flatten();
+        first.chain(status.container_statuses.iter().flatten())
+    });
+    let mut reasons =
+        containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
+    let reason = reasons.next().map(|reason| format!(" ({reason:.100})"));
+    format!(
+        "the pod {} is not Ready{}",
+        label(pod),
+        reason.unwrap_or_default()
+    )
 }
 
 fn critical(pod: &Pod) -> bool {
@@ -114,5 +130,26 @@ pub(crate) async fn wait(
                 wait.pause(BETWEEN / 3, &why).await?;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unready_pod_is_named_with_its_state() {
+        let container = serde_json::json!({
+            "name": "dns", "image": "", "imageID": "", "ready": false, "restartCount": 4,
+            "state": { "waiting": { "reason": "CrashLoopBackOff" } },
+        });
+        let pod = serde_json::from_value(serde_json::json!({
+            "metadata": { "namespace": "kube-system", "name": "coredns-1" },
+            "status": { "containerStatuses": [container] },
+        }));
+        assert_eq!(
+            describe_unready_pod(&pod.expect("a pod")),
+            "the pod kube-system/coredns-1 is not Ready (CrashLoopBackOff)"
+        );
     }
 }
