@@ -24,6 +24,10 @@ impl OperationReport {
         Self::with_end(RunEnd::Failed, 2, why)
     }
 
+    pub(crate) fn interrupted(why: StepFailure) -> Self {
+        Self::with_end(RunEnd::Interrupted, 99, why)
+    }
+
     fn with_end(end: RunEnd, exit_code: u8, text: StepFailure) -> Self {
         Self {
             end,

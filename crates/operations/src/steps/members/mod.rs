@@ -11,6 +11,7 @@ use crate::facts::certs::etcd_member_certs;
 use crate::facts::etcd::{corruption, status};
 use crate::facts::urls::host_and_port;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
+use kopsrun_journal::RunEnd;
 use rules::{check_rules, describe_member};
 use std::sync::{Arc, OnceLock};
 
@@ -146,6 +147,7 @@ impl Operation for MemberChange {
     ) -> Result<OperationReport, OperationStop> {
         Ok(match ended.failure {
             None => OperationReport::done(facts.result.get().cloned().unwrap_or_default()),
+            Some((_, why)) if ended.end == RunEnd::Interrupted => OperationReport::interrupted(why),
             Some((_, why)) => OperationReport::failed(why),
         })
     }
