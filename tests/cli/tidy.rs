@@ -353,5 +353,8 @@ fn no_script_searches_processes() {
     let found = String::from_utf8_lossy(&found.stdout);
     let files = BTreeSet::from_iter(found.lines().filter_map(|path| path.rsplit("/src/").next()));
     // The drill's watchdog outlives the agent, and goes by the working directory.
-    assert_eq!(files, BTreeSet::from(["backup/drill_api_server/launch.rs"]));
+    assert_eq!(
+        files,
+        BTreeSet::from(["tools/backup/drill_api_server/launch.rs"])
+    );
 }

@@ -4,7 +4,7 @@ use super::cluster::QuirkyCluster;
 use crate::machines::FinishedCommand;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Operation {
+pub enum QuirkOperation {
     Status,
     Doctor,
     ReplaceMachine,
@@ -17,19 +17,19 @@ pub enum Operation {
 }
 
 /// The new machine comes before any backup, so its certificates must be issued. It then has to stand all that follows.
-pub const OPERATIONS: [Operation; 9] = [
-    Operation::Status,
-    Operation::Doctor,
-    Operation::ReplaceMachine,
-    Operation::Upgrade,
-    Operation::Backup,
-    Operation::Drill,
-    Operation::Renew,
-    Operation::ReplaceInPlace,
-    Operation::Restore,
+pub const OPERATIONS: [QuirkOperation; 9] = [
+    QuirkOperation::Status,
+    QuirkOperation::Doctor,
+    QuirkOperation::ReplaceMachine,
+    QuirkOperation::Upgrade,
+    QuirkOperation::Backup,
+    QuirkOperation::Drill,
+    QuirkOperation::Renew,
+    QuirkOperation::ReplaceInPlace,
+    QuirkOperation::Restore,
 ];
 
-impl Operation {
+impl QuirkOperation {
     pub fn name(self) -> &'static str {
         match self {
             Self::Status => "status",
@@ -52,23 +52,25 @@ fn require(is_true: bool, fault: impl FnOnce() -> String) -> CellResult {
     is_true.then_some(()).ok_or_else(fault)
 }
 
-pub fn run_cell(cluster: &mut QuirkyCluster<'_>, operation: Operation) -> CellResult {
+pub fn run_cell(cluster: &mut QuirkyCluster<'_>, operation: QuirkOperation) -> CellResult {
     match operation {
-        Operation::Status => show_status(cluster),
-        Operation::Doctor => run_doctor(cluster),
-        Operation::ReplaceMachine | Operation::ReplaceInPlace => replace_member(cluster, operation),
-        Operation::Upgrade => upgrade_etcd(cluster),
-        Operation::Backup => create_backup(cluster),
-        Operation::Drill => drill_backup(cluster),
-        Operation::Renew => renew_certificates(cluster),
-        Operation::Restore => restore_etcd(cluster),
+        QuirkOperation::Status => show_status(cluster),
+        QuirkOperation::Doctor => run_doctor(cluster),
+        QuirkOperation::ReplaceMachine | QuirkOperation::ReplaceInPlace => {
+            replace_member(cluster, operation)
+        }
+        QuirkOperation::Upgrade => upgrade_etcd(cluster),
+        QuirkOperation::Backup => create_backup(cluster),
+        QuirkOperation::Drill => drill_backup(cluster),
+        QuirkOperation::Renew => renew_certificates(cluster),
+        QuirkOperation::Restore => restore_etcd(cluster),
     }
 }
 
 /// Runs the command. None: it has refused as the table says. Else it has succeeded, and the cluster is whole.
 fn run_operation(
     cluster: &QuirkyCluster<'_>,
-    operation: Operation,
+    operation: QuirkOperation,
     words: &[&str],
 ) -> CellResult<Option<FinishedCommand>> {
     if let Some(name) = cluster.row.refusal(operation) {
@@ -86,7 +88,7 @@ fn run_operation(
 
 fn check_refusal(
     cluster: &QuirkyCluster<'_>,
-    operation: Operation,
+    operation: QuirkOperation,
     words: &[&str],
     name: &str,
 ) -> CellResult {
@@ -95,11 +97,11 @@ fn check_refusal(
     for words in [&plan[..], words] {
         let ran = cluster.kopsrun(words);
         // A certificate that is due and stays is a failure for whoever runs `certs renew` by a timer.
-        let is_refused = ran.code == 5 || ran.code == 2 && operation == Operation::Renew;
+        let is_refused = ran.code == 5 || ran.code == 2 && operation == QuirkOperation::Renew;
         require(is_refused && names_setting(&ran.text(), name), || {
             format!("{words:?} must refuse, and name {name}: {ran}")
         })?;
-        if operation != Operation::Restore {
+        if operation != QuirkOperation::Restore {
             check_hints(&ran)?;
         }
     }
@@ -125,7 +127,7 @@ fn check_hints(ran: &FinishedCommand) -> CellResult {
 }
 
 fn show_status(cluster: &QuirkyCluster<'_>) -> CellResult {
-    let Some(ran) = run_operation(cluster, Operation::Status, &["etcd", "status"])? else {
+    let Some(ran) = run_operation(cluster, QuirkOperation::Status, &["etcd", "status"])? else {
         return Ok(());
     };
     let all = format!("{0} of {0} voters healthy", cluster.hosts.len());
@@ -154,9 +156,9 @@ fn run_doctor(cluster: &QuirkyCluster<'_>) -> CellResult {
     require(lines("BAD").all(is_true), || format!("etcd is well: {ran}"))
 }
 
-fn replace_member(cluster: &QuirkyCluster<'_>, operation: Operation) -> CellResult {
+fn replace_member(cluster: &QuirkyCluster<'_>, operation: QuirkOperation) -> CellResult {
     let before = cluster.list_members(&["ID"]);
-    let (node, option) = if operation == Operation::ReplaceMachine {
+    let (node, option) = if operation == QuirkOperation::ReplaceMachine {
         cluster.replace_machine("node3");
         let node = cluster.inventory_name("node3");
         (node.clone(), format!("--accept-new-host-key={node}"))
@@ -182,7 +184,7 @@ fn upgrade_etcd(cluster: &mut QuirkyCluster<'_>) -> CellResult {
         format!("--programs={}", cluster.lab.run(&["fetch-etcd", "35"]))
     };
     let words = ["etcd", "upgrade", "--to=3.5", source.trim_end(), "--yes"];
-    let Some(ran) = run_operation(cluster, Operation::Upgrade, &words)? else {
+    let Some(ran) = run_operation(cluster, QuirkOperation::Upgrade, &words)? else {
         return Ok(());
     };
     cluster.version = "35";
@@ -195,7 +197,7 @@ fn upgrade_etcd(cluster: &mut QuirkyCluster<'_>) -> CellResult {
 /// The restore shows whether the set has the right data.
 fn create_backup(cluster: &mut QuirkyCluster<'_>) -> CellResult {
     cluster.has_backup =
-        run_operation(cluster, Operation::Backup, &["backup", "create"])?.is_some();
+        run_operation(cluster, QuirkOperation::Backup, &["backup", "create"])?.is_some();
     Ok(())
 }
 
@@ -203,7 +205,7 @@ fn drill_backup(cluster: &mut QuirkyCluster<'_>) -> CellResult {
     if !cluster.has_backup {
         create_backup(cluster).map_err(|why| format!("the backup before it: {why}"))?;
     }
-    let Some(ran) = run_operation(cluster, Operation::Drill, &["backup", "drill"])? else {
+    let Some(ran) = run_operation(cluster, QuirkOperation::Drill, &["backup", "drill"])? else {
         return Ok(());
     };
     let text = ran.text();
@@ -220,7 +222,7 @@ fn drill_backup(cluster: &mut QuirkyCluster<'_>) -> CellResult {
 fn renew_certificates(cluster: &QuirkyCluster<'_>) -> CellResult {
     let before = cluster.list_served_certificates();
     let words = ["certs", "renew", "--only=etcd", "--yes"];
-    let Some(ran) = run_operation(cluster, Operation::Renew, &words)? else {
+    let Some(ran) = run_operation(cluster, QuirkOperation::Renew, &words)? else {
         return Ok(());
     };
     for (old, (at, new)) in before.iter().zip(cluster.list_served_certificates()) {
@@ -256,5 +258,5 @@ fn restore_etcd(cluster: &mut QuirkyCluster<'_>) -> CellResult {
     let mut words = vec!["restore", "etcd", &set, "--yes"];
     words.extend(options.iter().map(String::as_str));
     cluster.value = "old";
-    run_operation(cluster, Operation::Restore, &words).map(drop)
+    run_operation(cluster, QuirkOperation::Restore, &words).map(drop)
 }

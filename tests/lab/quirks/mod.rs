@@ -13,7 +13,7 @@ mod kubernetes;
 mod page;
 mod table;
 
-use cells::{OPERATIONS, Operation};
+use cells::{OPERATIONS, QuirkOperation};
 use cluster::QuirkyCluster;
 use std::time::Instant;
 use table::QuirkRow;
@@ -23,13 +23,13 @@ fn a_cluster_with_several_quirks_goes_through_all_operations() {
     run_row("several", &table::SEVERAL);
 }
 
-fn chosen_operations() -> Vec<Operation> {
+fn chosen_operations() -> Vec<QuirkOperation> {
     let Ok(names) = std::env::var("CASES") else {
         return OPERATIONS.to_vec();
     };
     let find = |name: &str| {
         let found = OPERATIONS.into_iter().find(|one| one.name() == name);
-        found.unwrap_or_else(|| panic!("CASES takes {:?}", OPERATIONS.map(Operation::name)))
+        found.unwrap_or_else(|| panic!("CASES takes {:?}", OPERATIONS.map(QuirkOperation::name)))
     };
     names.split(',').map(find).collect()
 }
@@ -41,7 +41,7 @@ fn run_row(name: &str, row: &QuirkRow) {
     for (index, &operation) in operations.iter().enumerate() {
         let mut cluster = kept.take().unwrap_or_else(|| {
             // Debian has these two, so nothing is built.
-            let version = if operations[index..].contains(&Operation::Upgrade) {
+            let version = if operations[index..].contains(&QuirkOperation::Upgrade) {
                 "34"
             } else {
                 "35"

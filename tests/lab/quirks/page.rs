@@ -1,6 +1,6 @@
 //! docs/layouts.md is the table. `INSTA_UPDATE=always` rewrites it.
 
-use super::cells::{OPERATIONS, Operation};
+use super::cells::{OPERATIONS, QuirkOperation};
 use super::table::ROWS;
 use crate::machines::finish;
 use std::collections::BTreeMap;
@@ -27,17 +27,17 @@ not stopped for a restore. `kopsrun doctor` says what it has recognised on your 
 |---|---|
 ";
 
-fn describe(operation: Operation) -> &'static str {
+fn describe(operation: QuirkOperation) -> &'static str {
     match operation {
-        Operation::Status => "`etcd status`",
-        Operation::Doctor => "`doctor`",
-        Operation::ReplaceMachine => "`replace-node` on an empty machine, without a backup",
-        Operation::Upgrade => "`etcd upgrade` from 3.4 to 3.5",
-        Operation::Backup => "`backup create`",
-        Operation::Drill => "`backup drill`",
-        Operation::Renew => "`certs renew --only etcd`",
-        Operation::ReplaceInPlace => "`replace-node --discard-data` on the same machine",
-        Operation::Restore => "`restore etcd`",
+        QuirkOperation::Status => "`etcd status`",
+        QuirkOperation::Doctor => "`doctor`",
+        QuirkOperation::ReplaceMachine => "`replace-node` on an empty machine, without a backup",
+        QuirkOperation::Upgrade => "`etcd upgrade` from 3.4 to 3.5",
+        QuirkOperation::Backup => "`backup create`",
+        QuirkOperation::Drill => "`backup drill`",
+        QuirkOperation::Renew => "`certs renew --only etcd`",
+        QuirkOperation::ReplaceInPlace => "`replace-node --discard-data` on the same machine",
+        QuirkOperation::Restore => "`restore etcd`",
     }
 }
 
@@ -46,7 +46,7 @@ fn render_page(sentences: &BTreeMap<&str, &str>) -> Result<String, std::fmt::Err
     for operation in OPERATIONS {
         writeln!(page, "| {} | {} |", operation.name(), describe(operation))?;
     }
-    let columns = OPERATIONS.map(Operation::name).join(" | ");
+    let columns = OPERATIONS.map(QuirkOperation::name).join(" | ");
     writeln!(page, "\n## Layouts\n\n| layout | description | {columns} |")?;
     writeln!(page, "|---|---|{}", "---|".repeat(OPERATIONS.len()))?;
     for (name, row) in ROWS {

@@ -1,6 +1,6 @@
 //! The layouts, and what each operation must do on them. A cell that isn't named in `refused` must work.
 
-use super::cells::Operation::{self, *};
+use super::cells::QuirkOperation::{self, *};
 
 /// A cluster with quirks of `lab quirk`.
 pub struct QuirkRow {
@@ -22,7 +22,7 @@ pub struct QuirkRow {
     /// The restore is on new machines, so that the set must have every file.
     pub loses_all_machines: bool,
     /// Operations that refuse, and what their message names.
-    pub refused: &'static [(Operation, &'static str)],
+    pub refused: &'static [(QuirkOperation, &'static str)],
 }
 
 impl QuirkRow {
@@ -30,7 +30,7 @@ impl QuirkRow {
         self.quirks.contains(&quirk)
     }
 
-    pub fn refusal(&self, operation: Operation) -> Option<&'static str> {
+    pub fn refusal(&self, operation: QuirkOperation) -> Option<&'static str> {
         let found = self.refused.iter().find(|(one, _)| *one == operation);
         found.map(|(_, name)| *name)
     }

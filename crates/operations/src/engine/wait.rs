@@ -54,7 +54,7 @@ impl<'a> WaitControl<'a> {
                 Ok(value) => return Ok(value),
                 Err(reason) => reason,
             };
-            if wait.elapsed() > limit && !self.is_cancelled() {
+            if wait.duration() > limit && !self.is_cancelled() {
                 return Err(on_timeout(reason));
             }
             wait.pause(pause, &reason).await?;
@@ -84,7 +84,7 @@ pub(crate) struct ActiveWait<'a> {
 }
 
 impl ActiveWait<'_> {
-    pub(crate) fn elapsed(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         self.started.elapsed()
     }
 

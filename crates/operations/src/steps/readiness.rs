@@ -116,7 +116,7 @@ pub(crate) async fn wait(
                 wait.pause(BETWEEN, "it is Ready, and has to stay so")
                     .await?;
             }
-            Some(why) if wait.elapsed() > limit => {
+            Some(why) if wait.duration() > limit => {
                 return Err(StepFailure::new(format!(
                     "{name} isn't healthy after {} s: {why}",
                     limit.as_secs()

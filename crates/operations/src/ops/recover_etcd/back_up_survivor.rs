@@ -54,7 +54,7 @@ pub(super) async fn rescue(
     while let instances = read_instances(&survivor.host.remote).await?
         && instances.may_run()
     {
-        if wait.elapsed() > ENDING {
+        if wait.duration() > ENDING {
             return Err(StepFailure::new(format!(
                 "etcd is still running on {name} {} s after it was stopped",
                 ENDING.as_secs()

@@ -189,7 +189,7 @@ pub async fn drain(
         if left.is_empty() {
             return Ok(());
         }
-        if wait.elapsed() > limit {
+        if wait.duration() > limit {
             let budgets = kube.budgets().await.unwrap_or_default();
             let left: Vec<_> = left
                 .into_iter()

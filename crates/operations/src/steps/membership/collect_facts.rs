@@ -100,7 +100,7 @@ pub(super) async fn majority(cx: &RunContext, access: &ClusterAccess) -> Result<
         if !view.stale {
             return Ok(());
         }
-        if !view.quorum_is_running() || wait.elapsed() > ELECTION {
+        if !view.quorum_is_running() || wait.duration() > ELECTION {
             let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
             return Err(quorum_lost(&view, &access.hosts(&cx.site, &members)));
         }

@@ -92,7 +92,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
         );
         let progress =
             measure_progress(&pods, &owners, rebuild_context.contents.set.manifest.taken);
-        if progress.starting.is_empty() || wait.elapsed() > rebuild_context.workload_timeout {
+        if progress.starting.is_empty() || wait.duration() > rebuild_context.workload_timeout {
             break progress;
         }
         let reason = format!(

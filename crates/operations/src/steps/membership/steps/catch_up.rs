@@ -58,7 +58,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
             if lag < least {
                 (least, nearer) = (lag, Instant::now());
             }
-            reason = format!("{lag} entries behind{}", eta(wait.elapsed(), first, lag));
+            reason = format!("{lag} entries behind{}", eta(wait.duration(), first, lag));
         }
         if nearer.elapsed() > STALLED {
             return Err(match result {

@@ -97,7 +97,7 @@ async fn wait_for_view(
     let mut wait = cx.wait().uninterruptible().begin("a stable quorum");
     loop {
         let view = etcd.cluster_view().await?;
-        if !view.stale && is_settled(&view) || wait.elapsed() > PASSES || cx.stop.is_cancelled() {
+        if !view.stale && is_settled(&view) || wait.duration() > PASSES || cx.stop.is_cancelled() {
             return Ok(view);
         }
         wait.pause(BETWEEN * 5, "").await?;

@@ -75,7 +75,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         START
     };
     while !matches!(check(member_change).await?, StepCheck::Done(_)) {
-        if wait.elapsed() > limit {
+        if wait.duration() > limit {
             return Err(didnt_start(member_change, limit).await);
         }
         wait.pause(PAUSE, "").await?;

@@ -46,7 +46,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
                 member_change.verified.get_or_init(|| sentence);
                 return Ok(());
             }
-            Err(why) if wait.elapsed() > SETTLE => return Err(why),
+            Err(why) if wait.duration() > SETTLE => return Err(why),
             Err(why) => wait.pause(BETWEEN * 3, &why.message).await?,
         }
     }
