@@ -64,7 +64,7 @@ pub struct ClusterSite {
     pub kubeconfig: Option<PathBuf>,
     /// What opens encrypted sets.
     pub backup_keys: DecryptionKeys,
-    /// The inventory's paths. They name the cluster on this controller where its hosts can't (`checks::run_identity`).
+    /// The inventory's paths. They name the cluster on this controller where its hosts can't (`engine::run_identity`).
     pub cluster: String,
     pub consent: Arc<dyn ConfirmPlan>,
     /// The run whose plan the person has agreed to. No other steps are run.

@@ -40,7 +40,7 @@ pub(crate) struct NodeParts {
 pub(crate) struct MemberParts {
     /// The notes about etcd, and the confirmation of a new host key.
     pub(crate) opening: PlanPart,
-    /// In the order that the quorum rules give (`etcd::membership::plan`).
+    /// In the order that the quorum rules give (`membership::plan`).
     pub(crate) change: PlanPart,
     /// An earlier run has made the new member a voter.
     pub(crate) is_voter: bool,

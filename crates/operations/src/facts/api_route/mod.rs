@@ -1,4 +1,4 @@
-//! How each node reaches an API server: read for plans and for `doctor`, changed before an address leaves.
+//! How each node reaches an API server: read for plans and for `doctor`. `steps::route` changes it.
 
 pub mod endpoint_change;
 pub(crate) mod former_address;

@@ -1,4 +1,4 @@
-//! Certificates of nodes: list, check, back up, renew.
+//! The certificates of nodes, and the files that etcd and the kubelet name.
 
 pub(crate) mod etcd_files;
 pub(crate) mod etcd_member_certs;

@@ -1,4 +1,4 @@
-//! Members of etcd: look at them, change them, start, restore and recover them.
+//! The members of etcd: what they answer, what runs on their hosts, and what lies on their disks.
 
 pub(crate) mod corruption;
 pub(crate) mod detect_quorum;

@@ -1,5 +1,5 @@
-//! Replace a node: the steps of `remove-node` for the old one and those of `add-node` for the new one, in the order of `node::order`.
-//! Where the host is an etcd member, they surround the steps of `etcd::membership`.
+//! Replace a node: the steps of `remove-node` for the old one and those of `add-node` for the new one, in the order of `steps::order`.
+//! Where the host is an etcd member, they surround the steps of `steps::membership`.
 
 mod api_routes;
 mod kubernetes_steps;

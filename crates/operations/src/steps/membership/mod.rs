@@ -194,16 +194,14 @@ async fn assemble_parts(
         };
         parts.api_servers = PlanPart::from_steps([servers.step()]);
     }
-    let (context, mut events_context);
-    (parts.change, context) = main.build_steps(options, Some(mark));
-    events_context = None;
-    if let Some(planned) = for_events {
-        let (notes, part) = (
-            PlanPart::from_notes(planned.plan.notes.clone()),
-            planned.build_steps(options, None),
-        );
-        (parts.events, events_context) = (events::label_part(notes.followed_by(part.0)), part.1);
-    }
+    let (change, context) = main.build_steps(options, Some(mark));
+    parts.change = change;
+    let events_context = for_events.and_then(|planned| {
+        let notes = PlanPart::from_notes(planned.plan.notes.clone());
+        let (change, context) = planned.build_steps(options, None);
+        parts.events = events::label_part(notes.followed_by(change));
+        context
+    });
     if context.is_none() && !cx.mode.plan_only {
         return Err(StepFailure::new(format!(
             "{} is not connected",
