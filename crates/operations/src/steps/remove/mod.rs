@@ -15,6 +15,7 @@ use crate::engine::groups;
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::former_address;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::events;
 use crate::facts::kubelet;
@@ -262,6 +263,10 @@ async fn collect_facts(
         }
         _ => options.machine_is_new,
     };
+    let former_address = match found {
+        Some(found) if other_machine => find_former_address(site, found, remote.as_ref()).await,
+        _ => None,
+    };
     let survey = options.drain.survey(kube, node).await?;
     if unreachable.is_none() && !other_machine {
         survey.check_allowed_losses()?;
@@ -317,15 +322,35 @@ async fn collect_facts(
         in_inventory: known,
         unreachable,
         other_machine,
+        former_address,
         cordoned: found.and_then(cordoned_by),
         others_at_work: concurrent_maintenance::find_maintenance(kube, &others).await?,
         others_take_pods: others.iter().filter(|o| drain::takes_pods(o)).count(),
         evict: survey.evict.len(),
         stay: survey.stay,
+        losses: survey
+            .refuse
+            .iter()
+            .map(|(_, pod)| drain::label(pod))
+            .collect(),
         blocked: survey.blocking_budgets(&kube.budgets().await?).collect(),
         homeless: homeless.into_iter().map(drain::label).collect(),
     };
     Ok((facts, remote, membership))
+}
+
+/// The node's address, if the new machine has none of the node's. Without a connection to it, the inventory decides.
+async fn find_former_address(
+    site: &ClusterSite,
+    old: &Node,
+    new: Option<&RemoteHost>,
+) -> Option<String> {
+    let addresses = Vec::from_iter(node::internal_addresses(old).map(str::to_owned));
+    let has_moved = match new {
+        Some(machine) => former_address::lacks_all(machine, &addresses).await,
+        None => !former_address::keep_if_unlisted(site, addresses.clone()).is_empty(),
+    };
+    addresses.into_iter().next().filter(|_| has_moved)
 }
 
 /// The static pod of a member.

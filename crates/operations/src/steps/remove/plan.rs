@@ -38,6 +38,8 @@ pub struct RemoveFacts {
     pub unreachable: Option<StepFailure>,
     /// At its address is another machine than the one that Kubernetes knows.
     pub other_machine: bool,
+    /// The node's own address, where that other machine doesn't have it. The old machine may still run there.
+    pub former_address: Option<String>,
     pub cordoned: Option<NodeCordon>,
     /// Who else works on the nodes, a sentence each.
     pub others_at_work: Vec<String>,
@@ -45,6 +47,8 @@ pub struct RemoveFacts {
     pub others_take_pods: usize,
     pub evict: usize,
     pub stay: usize,
+    /// Pods without a controller, or with local data, that nobody has agreed to lose.
+    pub losses: Vec<String>,
     /// Budgets that allow nothing at the moment.
     pub blocked: Vec<String>,
     /// Pods that fit on no other node.
@@ -105,10 +109,18 @@ pub(super) fn plan(
             "{node} is unreachable, and you confirmed that it is powered off (--fenced)"
         ));
     }
-    if facts.other_machine {
+    if let Some(address) = &facts.former_address {
+        notes.push(format!("{node} has a new address, and you confirmed that the machine at {address} is powered off (--fenced)"));
+    } else if facts.other_machine {
         notes.push(format!("a different machine now has the address of {node}"));
     }
     let (is_gone, leaves) = (facts.machine_is_gone(), options.goal == RemoveGoal::Remove);
+    if is_gone && !facts.losses.is_empty() {
+        notes.push(format!(
+            "these pods are deleted too, and have no controller or lose their emptyDir data: {}",
+            facts.losses.join(", ")
+        ));
+    }
     let leaves_machine = leaves && facts.in_inventory && !is_gone;
     let steps = [
         (true, steps::cordon::step(node)),
@@ -156,6 +168,14 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
         ))
         .hint("if the old machine runs at another address, power it off first")
         .hint("if it was just powered off, try again in a minute, when Kubernetes has noticed"));
+    }
+    // Only a machine that has taken the old one's address shows that the old one is gone.
+    if let Some(address) = facts.former_address.as_ref().filter(|_| !options.fenced) {
+        return Err(StepFailure::new(format!(
+            "the inventory leads to a new machine for {node}, but the old one may still run at {address}"
+        ))
+        .hint("its containers may still write to volumes, and its kubelet could register the node again")
+        .hint(format!("power it off, then confirm that: kopsrun {} {node} --fenced", if options.replaced { "replace-node" } else { "remove-node" })));
     }
     match &facts.unreachable {
         // Its kubelet speaks to the API server, so the machine runs, whatever anybody says.

@@ -85,6 +85,31 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
 }
 
 #[test]
+fn new_machine_at_another_address_needs_the_old_one_fenced() {
+    let same_address = RemoveFacts {
+        ready: "Unknown".to_owned(),
+        other_machine: true,
+        losses: vec!["default/bare".to_owned()],
+        ..worker()
+    };
+    let notes = plan(&same_address, &remove()).expect("a plan").notes;
+    assert!(notes.iter().any(|note| note.contains("default/bare")));
+    let moved = RemoveFacts {
+        former_address: Some("10.0.0.14".to_owned()),
+        ..same_address
+    };
+    assert!(refused(&moved, &remove()).contains("may still run at 10.0.0.14"));
+    let fenced = RemoveOptions {
+        fenced: true,
+        ..remove()
+    };
+    assert_eq!(
+        steps(&moved, &fenced),
+        ["cordon", "forget-pods", "volumes", "delete-node"]
+    );
+}
+
+#[test]
 fn others_at_work_are_not_disturbed() {
     let mut facts = worker();
     facts.others_at_work = vec!["kured restarts node5".to_owned()];
