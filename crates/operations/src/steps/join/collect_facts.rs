@@ -75,6 +75,20 @@ pub(super) async fn read_machine(
         // With wrong ones the plan refuses the machine.
         marks: marks.clone().unwrap_or_default(),
     };
+    // The advice for a cloned disk would reset a healthy node.
+    let is_this_machine = |other: &&Node| {
+        is_on(other, &look.id)
+            && node::name(other) != new_node.who.name
+            && node::internal_addresses(other).any(|one| one == new_node.who.address)
+    };
+    if let Some(other) = all.iter().find(is_this_machine) {
+        return Err(StepFailure::new(format!(
+            "{} is the address of the node {}",
+            new_node.who.address,
+            node::name(other)
+        ))
+        .hint(format!("correct the address of {host} in the inventory")));
+    }
     let no_api = match kubeconfig::value(&peer.kubeconfig, "server") {
         Some(server) => inspect_machine::can_reach_api(&new_node.remote, &server)
             .await
