@@ -1,6 +1,8 @@
 //! With `-vvv` or `RUST_LOG`, standard error shows when each step, wait and call to a host begins and ends. That tells where a run hangs.
 
 use super::context::CommandContext;
+use super::live_output::{self, OutputPause};
+use std::io::{self, Write};
 use tracing_subscriber::filter::{EnvFilter, FilterExt, filter_fn};
 use tracing_subscriber::fmt::format::FmtSpan;
 use tracing_subscriber::prelude::*;
@@ -14,10 +16,27 @@ pub(super) fn start(context: &CommandContext) {
     let is_ours = filter_fn(|about| about.target().starts_with("kopsrun"));
     let lines = tracing_subscriber::fmt::layer()
         .with_span_events(FmtSpan::NEW | FmtSpan::CLOSE)
-        .with_writer(std::io::stderr)
+        .with_writer(|| LogLine {
+            _pause: live_output::pause(),
+        })
         .with_target(false)
         .with_ansi(false)
         .with_filter(is_ours.and(EnvFilter::new(levels)));
     // `recover` runs several operations.
     let _set_before = tracing_subscriber::registry().with(lines).try_init();
+}
+
+/// Keeps the live line out of the way while one line is written.
+struct LogLine {
+    _pause: OutputPause,
+}
+
+impl Write for LogLine {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        io::stderr().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stderr().flush()
+    }
 }

@@ -201,6 +201,7 @@ pub(crate) async fn play(
         run: Arc::clone(run),
         failed: Mutex::default(),
         unreached_delegate: OnceLock::new(),
+        span: tracing::debug_span!("play", host, what),
     });
     let sink: Arc<dyn EventSink> = Arc::clone(&watch) as Arc<dyn EventSink>;
     let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
@@ -239,6 +240,7 @@ struct FailureWatch {
     run: Arc<RecordedRun>,
     failed: Mutex<BTreeSet<(String, String)>>,
     unreached_delegate: OnceLock<String>,
+    span: tracing::Span,
 }
 
 impl FailureWatch {
@@ -255,6 +257,9 @@ impl FailureWatch {
     }
 
     fn notice(&self, event: &RunEvent) {
+        if let RunEvent::TaskStarted { name, .. } = event {
+            tracing::debug!(parent: &self.span, "task: {name}");
+        }
         if let RunEvent::HostResult {
             task,
             result,
