@@ -24,7 +24,7 @@ impl OperationReport {
         Self::with_end(RunEnd::Failed, 2, why)
     }
 
-    pub(crate) fn interrupted(why: StepFailure) -> Self {
+    pub(crate) fn from_interruption(why: StepFailure) -> Self {
         Self::with_end(RunEnd::Interrupted, 99, why)
     }
 

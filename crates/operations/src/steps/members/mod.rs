@@ -147,7 +147,9 @@ impl Operation for MemberChange {
     ) -> Result<OperationReport, OperationStop> {
         Ok(match ended.failure {
             None => OperationReport::done(facts.result.get().cloned().unwrap_or_default()),
-            Some((_, why)) if ended.end == RunEnd::Interrupted => OperationReport::interrupted(why),
+            Some((_, why)) if ended.end == RunEnd::Interrupted => {
+                OperationReport::from_interruption(why)
+            }
             Some((_, why)) => OperationReport::failed(why),
         })
     }
