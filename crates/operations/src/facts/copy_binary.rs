@@ -1,6 +1,6 @@
 //! Programs of a healthy node, brought to this controller: what gets them then is the same to the byte.
 
-use crate::engine::{RunContext, StepFailure, run_identity};
+use crate::engine::{RunContext, StepFailure};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion};
 use kopsrun_cluster::machine::programs::{UNPACKED_PROGRAMS, find_programs_script};
@@ -26,11 +26,8 @@ pub(crate) fn binary_cache_dir(run: &RecordedRun) -> PathBuf {
 /// Removes the programs of a run that is done, and those of the tries before it: nobody will go on with them.
 pub(crate) fn clear(cx: &RunContext) {
     let lately = Timestamp::now() - SignedDuration::from_hours(24);
-    let this = cx.run.meta();
-    let tries = kopsrun_journal::list_since(&cx.site.runs, lately).unwrap_or_default();
-    let tries = tries.iter().filter(|one| {
-        one.state != RunState::Running && run_identity::is_try(&one.meta, &[&this.command], &cx.run)
-    });
+    let tries = cx.list_tries(&[&cx.run.meta().command], lately);
+    let tries = tries.iter().flatten().filter(|one| one.state != RunState::Running);
     let tries = tries.map(|one| cx.site.runs.entry(&one.meta.id).join(PROGRAMS));
     for cache_dir in tries.chain([binary_cache_dir(&cx.run)]) {
         // Most runs had none.

@@ -187,7 +187,7 @@ async fn read_hosts(
             "the package {name} is not installed on any selected host"
         )));
     }
-    let mut report = report::find_unfinished_report(cx).unwrap_or_default();
+    let mut report = report::find_unfinished_report(cx)?;
     for (host, (_, state)) in &hosts {
         report
             .entry(host.clone())

@@ -2,7 +2,8 @@
 
 use super::advisory::FixState;
 use super::packages::PackageUpdate;
-use crate::engine::RunContext;
+use crate::engine::intents::read_intent;
+use crate::engine::{RunContext, StepFailure};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{RunEnd, RunState};
 use serde::{Deserialize, Serialize};
@@ -31,12 +32,17 @@ pub(super) struct PatchedHost {
 }
 
 /// What the last try has written, if it wanted the same and came to no end; and hosts that any has left out of service.
-pub(super) fn find_unfinished_report(cx: &RunContext) -> Option<BTreeMap<String, PatchedHost>> {
+pub(super) fn find_unfinished_report(cx: &RunContext) -> Result<BTreeMap<String, PatchedHost>, StepFailure> {
     let since = Timestamp::now() - SignedDuration::from_hours(30 * 24);
-    let tries = cx.list_tries(&[super::COMMAND]);
-    let (mut hosts, last): (BTreeMap<String, PatchedHost>, _) = tries
-        .filter(|run| run.meta.started >= since)
-        .find_map(|run| Some((cx.read_intent(&run, FILE)?, run)))?;
+    let tries = cx.list_tries(&[super::COMMAND], since)?;
+    let written = tries.into_iter().find_map(|run| {
+        let hosts = read_intent::<BTreeMap<String, PatchedHost>>(&cx.site, &run.meta.id, FILE);
+        Some((hosts.transpose()?, run))
+    });
+    let Some((hosts, last)) = written else {
+        return Ok(BTreeMap::new());
+    };
+    let mut hosts = hosts?;
     let is_same = ["security", "packages", "reboot"]
         .iter()
         .all(|key| last.meta.options[key] == cx.run.meta().options[key]);
@@ -44,7 +50,7 @@ pub(super) fn find_unfinished_report(cx: &RunContext) -> Option<BTreeMap<String,
         host.out_of_service_since.is_some()
             || is_same && last.state != RunState::Ended(RunEnd::Done)
     });
-    Some(hosts)
+    Ok(hosts)
 }
 
 impl PatchedHost {

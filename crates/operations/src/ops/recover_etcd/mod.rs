@@ -7,6 +7,7 @@
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
+use crate::engine::intents::read_intent;
 use crate::engine::groups::GROUP;
 use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
@@ -114,7 +115,7 @@ impl Operation for RecoverOptions {
         if !ended.is_done() {
             return Ok(ended.into_report(cx, OperationReport::done(""), "no data was changed"));
         }
-        let rescued = read(&cx.run.dir().join(RESCUED)).ok_or_else(|| {
+        let rescued = read_intent::<RescuedSet>(&cx.site, cx.run.id(), RESCUED)?.ok_or_else(|| {
             StepFailure::new("the run record doesn't have the name of the new backup set")
         })?;
         let restore = self.restore_options(rescued.set);
@@ -136,7 +137,7 @@ async fn made_before(
     options: &RecoverOptions,
 ) -> Result<Option<String>, StepFailure> {
     let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
-    let Some(rescued) = find_earlier_rescue(cx).filter(wanted) else {
+    let Some(rescued) = find_earlier_rescue(cx)?.filter(wanted) else {
         return Ok(None);
     };
     if !select_survivor::is_all(cx, &rescued).await? {
@@ -160,10 +161,6 @@ struct RescuedSet {
     index: u64,
 }
 
-fn read(path: &std::path::Path) -> Option<RescuedSet> {
-    serde_json::from_slice(&std::fs::read(path).ok()?).ok()
-}
-
 fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepFailure> {
     let text = serde_json::to_vec(rescued).unwrap_or_default();
     run.write_file(RESCUED, &text)
@@ -171,13 +168,14 @@ fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepF
 }
 
 /// What the newest try has rescued, unless it came to its end: what is lost after that is another matter.
-fn find_earlier_rescue(cx: &RunContext) -> Option<RescuedSet> {
-    let tries = cx
-        .list_tries(&[COMMAND])
-        .filter(|run| !run.meta.only_plans());
+fn find_earlier_rescue(cx: &RunContext) -> Result<Option<RescuedSet>, StepFailure> {
+    let tries = cx.list_tries(&[COMMAND], jiff::Timestamp::UNIX_EPOCH)?;
     tries
+        .iter()
+        .filter(|run| !run.meta.only_plans())
         .take_while(|run| run.meta.id == cx.run.id() || run.state != RunState::Ended(RunEnd::Done))
-        .find_map(|run| cx.read_intent(&run, RESCUED))
+        .find_map(|run| read_intent(&cx.site, &run.meta.id, RESCUED).transpose())
+        .transpose()
 }
 
 pub(crate) struct RescueStep {
@@ -209,11 +207,12 @@ impl RescueStep {
 
     fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
         // A run that is gone on with may have made one of other data before.
-        let made = read(&self.cx.run.dir().join(RESCUED));
-        let made = made.filter(|made| *made == self.to_rescued_set(made.set.clone()));
-        std::future::ready(Ok(match made {
-            Some(made) => StepCheck::Done(format!("{} is VERIFIED", made.set)),
-            None => StepCheck::Needed,
+        let made = read_intent::<RescuedSet>(&self.cx.site, self.cx.run.id(), RESCUED);
+        std::future::ready(made.map(|made| match made {
+            Some(made) if made == self.to_rescued_set(made.set.clone()) => {
+                StepCheck::Done(format!("{} is VERIFIED", made.set))
+            }
+            _ => StepCheck::Needed,
         }))
     }
 

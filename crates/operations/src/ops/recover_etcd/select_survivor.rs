@@ -204,7 +204,7 @@ pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool
         }
         // Moved aside by the restore of that set. A disk that was lost says nothing of what the others have written since.
         None => {
-            match collect_facts::find_earlier_intent(cx).filter(|begun| begun.set == rescued.set) {
+            match collect_facts::find_earlier_intent(cx)?.filter(|begun| begun.set == rescued.set) {
                 Some(begun) => {
                     let mut asides = member_host::list_old_data(&remote).await?.into_iter();
                     asides.any(|(path, _)| path.ends_with(&begun.old_data_name()))

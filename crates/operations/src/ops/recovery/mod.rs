@@ -15,7 +15,8 @@ use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::{self, stored_data};
 use crate::ops::recover_etcd;
 use crate::ops::replace_node;
-use crate::ops::restore_etcd::{self, collect_facts};
+use crate::engine::intents::read_intent;
+use crate::ops::restore_etcd::{self, INTENT, facts::RestoreIntent};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::KnownCluster;
 use kopsrun_cluster::RemoteHost;
@@ -186,12 +187,12 @@ impl DisasterFacts<'_> {
         &self,
         serving: Option<(u64, usize)>,
     ) -> Result<Option<RecoveryAction>, StepFailure> {
-        let intent = |run: &RunSummary| collect_facts::intent(&self.site.runs.entry(&run.meta.id));
+        let intent = |run: &RunSummary| read_intent::<RestoreIntent>(self.site, &run.meta.id, INTENT).transpose();
         let run = self.find_unfinished_run(|run| {
             [restore_etcd::COMMAND, recover_etcd::COMMAND].contains(&run.meta.command.as_str())
                 && intent(run).is_some()
         });
-        let Some(intent) = run.as_ref().and_then(intent) else {
+        let Some(intent) = run.as_ref().and_then(intent).transpose()? else {
             return Ok(None);
         };
         let id = intent.cluster_id();

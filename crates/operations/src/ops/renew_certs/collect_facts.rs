@@ -212,20 +212,20 @@ fn replace_first_block(text: &str, new: &IssuedCertificate) -> Option<Vec<u8>> {
 }
 
 /// What this run, or the newest one before it that came to no end, set out to do.
-pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> RenewIntent {
+pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> Result<RenewIntent, StepFailure> {
     let now = Timestamp::now();
     let options = RenewOptions {
         is_best_effort: false,
         ..options.clone()
     };
-    let earlier = cx.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_| true);
+    let earlier = cx.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_| true)?;
     let earlier = earlier
         .filter(|intent| intent.options == options && now.duration_since(intent.begin) < STALE);
     let begin = now - super::facts::SKEW;
-    earlier.unwrap_or(RenewIntent {
+    Ok(earlier.unwrap_or(RenewIntent {
         options,
         begin: Timestamp::from_second(begin.as_second()).unwrap_or(begin),
-    })
+    }))
 }
 
 #[cfg(test)]

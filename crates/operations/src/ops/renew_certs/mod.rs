@@ -60,7 +60,7 @@ impl Operation for RenewOptions {
             let hint = "put those hosts into the groups kube_control_plane and etcd";
             return Err(StepFailure::new(why).hint(hint).into());
         }
-        let intent = collect_facts::intent(cx, self);
+        let intent = collect_facts::intent(cx, self)?;
         let observed = collect_facts::gather(&cx.site, self).await?;
         let now = Timestamp::now();
         let issuers = observed
@@ -171,7 +171,7 @@ pub(crate) async fn find_due_hosts(
 ) -> Result<BTreeSet<String>, StepFailure> {
     let now = Timestamp::now();
     let intent = match cx {
-        Some(cx) => collect_facts::intent(cx, options),
+        Some(cx) => collect_facts::intent(cx, options)?,
         None => facts::RenewIntent {
             options: options.clone(),
             begin: now,

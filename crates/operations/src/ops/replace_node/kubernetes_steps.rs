@@ -29,7 +29,7 @@ pub(super) async fn build_steps(
     let mut all = kube.nodes().await?;
     let now = node::find(&cx.site, &all, &options.node).cloned();
     let now = now.as_ref();
-    let before = join::state_before_replacement(cx, &options.node, now);
+    let before = join::state_before_replacement(cx, &options.node, now)?;
     let is_meant = |host| join::is_meant_as_node(&cx.site, &all, host);
     if member
         && before.uid.is_empty()

@@ -136,7 +136,8 @@ impl Operation for ReplaceOptions {
 /// For who lost sight of the run that did it, and begins it again.
 fn replaced_lately(cx: &RunContext, options: &ReplaceOptions) -> Option<String> {
     let now = Timestamp::now();
-    let run = cx.list_tries(&[COMMAND]).find(|run| {
+    let tries = cx.list_tries(&[COMMAND], now - SignedDuration::from_hours(24));
+    let run = tries.ok()?.into_iter().find(|run| {
         run.state == RunState::Ended(RunEnd::Done)
             && now.duration_since(run.last) < SignedDuration::from_hours(1)
             && run.meta.options["node"] == options.node

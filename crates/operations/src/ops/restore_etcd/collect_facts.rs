@@ -17,7 +17,6 @@ use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster, PlainFile, Set
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 /// What the steps work with.
 pub(super) struct RestoreAccess {
@@ -57,7 +56,7 @@ pub(super) async fn gather(
     } = majority(&cx.site, &remotes).await?;
     let disks = cluster_identity::on_disks(&remotes).await;
     let known = cluster_identity::last_seen(&cx.site, &disks)?;
-    let earlier = find_earlier_intent(cx);
+    let earlier = find_earlier_intent(cx)?;
     // A try that has moved the old data aside has left nothing to compare with, and had compared them.
     let was_compared = earlier.as_ref().is_some_and(|begun| {
         let own = [String::new(), format!("{:x}", begun.cluster_id())];
@@ -283,12 +282,6 @@ fn last_seen(
 }
 
 /// What the newest restore that came to no end had decided.
-pub(crate) fn find_earlier_intent(cx: &RunContext) -> Option<RestoreIntent> {
+pub(crate) fn find_earlier_intent(cx: &RunContext) -> Result<Option<RestoreIntent>, StepFailure> {
     cx.find_intent(&[COMMAND, intents::RECOVER_ETCD], INTENT, |_| true)
-}
-
-/// What the run of this directory had decided.
-pub(crate) fn intent(dir: &Path) -> Option<RestoreIntent> {
-    let text = std::fs::read(dir.join(INTENT)).ok()?;
-    serde_json::from_slice(&text).ok()
 }

@@ -5,7 +5,7 @@
 
 mod choose_hosts;
 pub(crate) mod collect_facts;
-mod facts;
+pub(crate) mod facts;
 mod plan;
 mod restore_context;
 mod restored_cluster;
@@ -14,6 +14,7 @@ mod steps;
 pub use facts::RestoreOverrides;
 pub(crate) use plan::raised_revision;
 
+use crate::engine::intents::read_intent;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::GROUP;
 use crate::engine::report::{OperationReport, OperationStop};
@@ -35,7 +36,7 @@ use std::sync::Arc;
 /// The verb, as runs record it.
 pub const COMMAND: &str = "restore etcd";
 /// The file of a run that says what it set out to do.
-const INTENT: &str = "intent.json";
+pub(crate) const INTENT: &str = "intent.json";
 
 /// What the person asked for. Kept in the run, so that it can be resumed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +75,7 @@ impl Operation for RestoreEtcdOptions {
             &format!("kopsrun-{}", cx.run.id()),
         )?;
         // To go on is to do what was agreed to then, and nothing else.
-        if let Some(begun) = collect_facts::intent(cx.run.dir())
+        if let Some(begun) = read_intent::<facts::RestoreIntent>(&cx.site, cx.run.id(), INTENT)?
             && begun.set == plan.intent.set
             && begun != plan.intent
         {

@@ -1,6 +1,6 @@
 //! What a node was like before it was replaced. Its successor gets its labels and taints.
 
-use crate::engine::RunContext;
+use crate::engine::{RunContext, StepFailure};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::intents;
 use crate::facts::api_route::former_address;
@@ -34,11 +34,11 @@ pub(crate) fn state_before_replacement(
     cx: &RunContext,
     node: &str,
     now: Option<&Node>,
-) -> ReplacedNode {
+) -> Result<ReplacedNode, StepFailure> {
     let earlier = cx.find_intent(&intents::NODE_JOINS, BEFORE, |before: &ReplacedNode| {
         before.node == node
-    });
-    earlier.unwrap_or_else(|| ReplacedNode {
+    })?;
+    Ok(earlier.unwrap_or_else(|| ReplacedNode {
         node: node.to_owned(),
         uid: now
             .and_then(|node| node.metadata.uid.clone())
@@ -50,7 +50,7 @@ pub(crate) fn state_before_replacement(
             .flat_map(node::internal_addresses)
             .map(str::to_owned)
             .collect(),
-    })
+    }))
 }
 
 impl ReplacedNode {

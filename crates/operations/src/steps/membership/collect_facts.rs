@@ -539,7 +539,7 @@ pub(super) async fn facts(
         &intents::NODE_JOINS,
         super::intent_file(&cx.site),
         |intent: &MembershipIntent| intent.node == access.node,
-    );
+    )?;
     if !is_member(&cx.site, &access.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
             "{} is not an etcd member and is not in the group 'etcd'",
