@@ -211,6 +211,38 @@ printf '[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.gpu]\\nrun
 
 #[test]
 #[ignore = "make test-full"]
+fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
+    let mut cluster = start_cluster("like-moved", "kubespray", &SMALL);
+    cluster.0.start_newer_machine("node6");
+    cluster.0.sh("node4", "systemctl stop kubelet");
+    falls_silent(&cluster, "node4");
+    let lab = &cluster.0;
+    let node = |field: &str| cluster.kubectl(&["get", "node", "node4", &format!("-o=jsonpath={{{field}}}")]);
+    let old = node(".metadata.uid");
+    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    let move_to = |address: &str| lab.write("inventory.yml", &inventory.replace("10.99.0.14", address));
+    let fenced = [&REPLACE[..], &["--fenced"]].concat();
+
+    move_to("10.99.0.15");
+    lab.kopsrun(&fenced).says(5, &["10.99.0.15 is the address of the node node5"]);
+
+    move_to("10.99.0.16");
+    lab.sh("node6", "hostname node4");
+    lab.kopsrun(&REPLACE)
+        .says(5, &["may still run at 10.99.0.14", "replace-node node4 --fenced"]);
+    assert_eq!(node(".metadata.uid"), old);
+    lab.sh("node6", "[ ! -e /etc/kubernetes ]");
+
+    lab.run(&["kill", "node4"]);
+    lab.kopsrun(&fenced).says(0, &["are like those of"]);
+    assert!(node(".status.addresses").contains("10.99.0.16"));
+    // The lab's own check finds a machine by its node's name, so kubectl has to do here.
+    cluster.kubectl(&["wait", "nodes", "--all", "--for=condition=Ready"]);
+    assert_eq!(lab.succeed(&["node", "diff", "node4", "node5"]).stdout, "");
+}
+
+#[test]
+#[ignore = "make test-full"]
 fn kubespray_never_takes_the_new_machine_for_the_first() {
     let cluster = start_cluster("like-checkout", "kubespray", &NODES[..5]);
     let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/kubespray-checkout");
