@@ -242,6 +242,7 @@ impl OperationArgs {
                 Arc::new(NoConfirmation)
             },
             model_caches: Arc::default(),
+            on_change: None,
             pending: PendingHosts::default(),
             etcd_cluster: kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind::Main,
             inventory,

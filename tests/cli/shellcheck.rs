@@ -1,4 +1,4 @@
-//! The shell that kopsrun runs on hosts passes shellcheck: the tasks of roles, and the scripts below crates/.
+//! The shell that kopsrun runs on hosts passes shellcheck: the tasks and files of roles, and the scripts below crates/.
 
 use fancy_regex::Regex;
 use serde_json::Value;
@@ -37,6 +37,8 @@ fn list_scripts(tasks: &Value) -> Vec<(String, String)> {
 fn shell_on_hosts_passes_shellcheck() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut files = find_files("crates/**/*.sh");
+    files.extend(find_files("roles/*/files/*.sh"));
+    let functions = Regex::new(r"\{\{ lookup\('file', '([\w.]+)'\) \}\}").expect("a pattern");
     // An expression of a template becomes one word, and two in the list of a `for`.
     let expression = Regex::new(r"\{\{.*?\}\}").expect("a pattern");
     let statement = Regex::new(r"\{%.*?%\}").expect("a pattern");
@@ -45,6 +47,8 @@ fn shell_on_hosts_passes_shellcheck() {
         let tasks = serde_saphyr::from_str(&text).expect("YAML");
         for (name, script) in list_scripts(&tasks) {
             let script = script.replace("{{ kopsrun_copy_whole }}", "copy_whole() { true; }");
+            let source = format!(". {}/$1", path.with_file_name("../files").display());
+            let script = functions.replace_all(&script, source.as_str());
             let script = script.replace(" in {{", " in one {{");
             let script = expression.replace_all(&script, "value");
             let file = dir.path().join(format!("{} {name}", files.len()));
@@ -54,7 +58,7 @@ fn shell_on_hosts_passes_shellcheck() {
     }
     assert!(files.len() > 20, "{files:?}");
     let checked = Command::new("shellcheck")
-        .args(["--norc", "--shell=sh"])
+        .args(["--norc", "--external-sources", "--shell=sh"])
         .args(files)
         .output()
         .expect("shellcheck, which lab/setup installs");

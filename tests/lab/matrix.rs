@@ -561,8 +561,13 @@ fn a_successor_has_another_address(layout: ClusterLayout) {
             .replace("10.99.0.11", "10.99.0.17"),
     );
     if layout == Kubeadm {
-        lab.kopsrun(&["replace-node", "node1", "--fenced", "--accept-new-host-key=node1"])
-            .says(5, &["set-hostname node1"]);
+        lab.kopsrun(&[
+            "replace-node",
+            "node1",
+            "--fenced",
+            "--accept-new-host-key=node1",
+        ])
+        .says(5, &["set-hostname node1"]);
         lab.sh("node7", "hostname node1");
     }
     cell.carry_out("replace-node node1 --fenced --accept-new-host-key node1", 0);

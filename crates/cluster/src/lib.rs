@@ -28,4 +28,4 @@ pub use etcd::etcd_endpoint::EtcdEndpoint;
 pub use etcd::leader_key::{CampaignResult, LeaderKey};
 pub use etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
 pub use etcd::snapshot_stream::SnapshotError;
-pub use remote_host::{RemoteHost, RemoteHostError, quote};
+pub use remote_host::{ChangeObserver, FileStatus, RemoteHost, RemoteHostError, quote};

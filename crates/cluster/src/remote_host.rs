@@ -63,6 +63,9 @@ pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
+/// Gets the name of a host, and a sentence about a change on it. The sentence has paths and names, never content.
+pub type ChangeObserver = dyn Fn(&str, String) + Send + Sync;
+
 /// A connection to one host, on which tasks run as root.
 #[derive(Clone)]
 pub struct RemoteHost {
@@ -72,6 +75,18 @@ pub struct RemoteHost {
     pub etcd_cluster: EtcdClusterKind,
     /// Without a cache, the model is read live each time. Every change needs that.
     pub model_cache: Option<Arc<OnceCell<MachineModel>>>,
+    /// Learns of every file, unit and process that a method of this type has changed.
+    pub on_change: Option<Arc<ChangeObserver>>,
+}
+
+/// What `stat` says of a path. Links are followed.
+#[derive(Debug, Clone, Copy, PartialEq, serde::Deserialize)]
+pub struct FileStatus {
+    /// In bytes.
+    pub size: u64,
+    /// Seconds since 1970.
+    pub mtime: f64,
+    pub executable: bool,
 }
 
 impl RemoteHost {
@@ -125,13 +140,32 @@ impl RemoteHost {
         }
     }
 
-    /// Runs a shell script, and returns its output.
+    pub(crate) fn report_change(&self, change: String) {
+        if let Some(observer) = &self.on_change {
+            observer(&self.name, change);
+        }
+    }
+
+    /// Runs a shell script that reads, and returns its output. A script that changes the host belongs into a role.
     ///
     /// # Errors
     /// The host is unreachable, or the script fails. Output of more than 16 MiB or 200,000 lines is an error too, because callers build
     /// lists from it.
     pub async fn script(&self, script: &str) -> Result<String, RemoteHostError> {
-        let task = self.task("shell", json!({ "_raw_params": script }));
+        self.read_output(self.task("shell", json!({ "_raw_params": script })))
+            .await
+    }
+
+    /// The same for one program, without a shell: no argument needs quotes.
+    ///
+    /// # Errors
+    /// As [`Self::script`].
+    pub async fn command(&self, argv: &[&str]) -> Result<String, RemoteHostError> {
+        let args = json!({ "argv": argv, "expand_argument_vars": false });
+        self.read_output(self.task("command", args)).await
+    }
+
+    async fn read_output(&self, task: host::ModuleTask) -> Result<String, RemoteHostError> {
         let outcome = self.run(task, IndexMap::new()).await?;
         let output = outcome.data.get("stdout").and_then(Value::as_str);
         let output = output.unwrap_or_default();
@@ -142,6 +176,54 @@ impl RemoteHost {
             });
         }
         Ok(output.to_owned())
+    }
+
+    /// None: there is no such file.
+    ///
+    /// # Errors
+    /// The host is unreachable, or the path can't be looked up.
+    pub async fn stat(&self, path: &str) -> Result<Option<FileStatus>, RemoteHostError> {
+        let args = json!({ "path": path, "follow": true, "get_checksum": false, "get_mime": false, "get_attributes": false });
+        let mut outcome = self.run(self.task("stat", args), IndexMap::new()).await?;
+        let stat = outcome.data.remove("stat").unwrap_or_default();
+        if stat["exists"] == false {
+            return Ok(None);
+        }
+        serde_json::from_value(stat).map(Some).map_err(|_| {
+            RemoteHostError::new(format!(
+                "{}: its answer about {path} can't be read",
+                self.name
+            ))
+        })
+    }
+
+    /// As `mkdir -p -m MODE`: those that exist stay as they are.
+    ///
+    /// # Errors
+    /// The host is unreachable, or a directory can't be made.
+    pub async fn make_directories(
+        &self,
+        paths: &[&str],
+        mode: &str,
+    ) -> Result<(), RemoteHostError> {
+        if !paths.is_empty() {
+            self.command(&[&["mkdir", "-p", "-m", mode, "--"], paths].concat())
+                .await?;
+            self.report_change(format!("Create {}", paths.join(", ")));
+        }
+        Ok(())
+    }
+
+    /// Removes a file, or a directory with all in it. It needn't exist.
+    ///
+    /// # Errors
+    /// The host is unreachable, or it can't be removed.
+    pub async fn remove(&self, path: &str) -> Result<(), RemoteHostError> {
+        let task = self.task("file", json!({ "path": path, "state": "absent" }));
+        if self.run(task, IndexMap::new()).await?.changed {
+            self.report_change(format!("Remove {path}"));
+        }
+        Ok(())
     }
 
     /// Streams a file from the controller to `path` on the host.
@@ -176,15 +258,19 @@ impl RemoteHost {
             inline: None,
         }];
         let blobs = IndexMap::from([("content".to_owned(), BlobContent::File(from.to_owned()))]);
-        self.run(task, blobs).await.map(drop)
+        if self.run(task, blobs).await?.changed {
+            self.report_change(format!("Write {path}"));
+        }
+        Ok(())
     }
 
-    /// Like `ssh self script | ssh target target_script`. `count` gets the length of each piece, in bytes.
+    /// Like `ssh self script | ssh target target_script`. `what` names what is copied. `count` gets the length of each piece, in bytes.
     ///
     /// # Errors
     /// A script fails, or a connection is lost. The second script must notice a stream that ends early.
     pub async fn pipe_to(
         &self,
+        what: &str,
         script: &str,
         target: &Self,
         target_script: &str,
@@ -212,6 +298,30 @@ impl RemoteHost {
                 return Err(host.module_error("copy", &outcome));
             }
         }
+        target.report_change(format!("Copy {what} from {}", self.name));
+        Ok(())
+    }
+
+    /// Like `ssh self script <from`. `what` names what the script does.
+    ///
+    /// # Errors
+    /// `from` can't be read, the host is unreachable, or the script fails. It must notice a stream that ends early.
+    pub async fn pipe_from(
+        &self,
+        what: &str,
+        from: &Path,
+        script: &str,
+    ) -> Result<(), RemoteHostError> {
+        let mut file = tokio::fs::File::open(from).await?;
+        let (mut writer, reader) = tokio::io::duplex(1 << 20);
+        let send = async move { tokio::io::copy(&mut file, &mut writer).await };
+        let task = self.task("_pipe", json!({ "script": script, "receives": true }));
+        let (_, received) = tokio::join!(send, self.link.feed_task(task, reader));
+        let outcome = received?;
+        if outcome.failed {
+            return Err(self.module_error("copy", &outcome));
+        }
+        self.report_change(what.to_owned());
         Ok(())
     }
 
@@ -236,7 +346,11 @@ impl RemoteHost {
             inline: None,
         }];
         let blobs = IndexMap::from([("content".to_owned(), BlobContent::Bytes(content.into()))]);
-        self.run(task, blobs).await.map(|outcome| outcome.changed)
+        let is_changed = self.run(task, blobs).await?.changed;
+        if is_changed && !check {
+            self.report_change(format!("Write {path}"));
+        }
+        Ok(is_changed)
     }
 }
 

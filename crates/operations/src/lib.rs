@@ -20,7 +20,6 @@ pub mod engine;
 pub mod facts;
 pub mod ops;
 pub mod reports;
-mod saved_files;
 pub mod steps;
 pub mod tools;
 pub mod wording;

@@ -31,3 +31,16 @@ node_groups: []
 node_services: [kubelet]
 # The configuration file for `kubeadm join`. Only root can read it.
 kubeadm_config: /run/kopsrun-join.yaml
+# The installer of the bundle on the machine, and its arguments.
+node_bundle_command: []
+# One unit of the container runtime, and which runtime it is: containerd, docker or other.
+node_runtime_unit: containerd.service
+node_runtime: containerd
+node_sandbox_image: registry.k8s.io/pause:3.10
+# Programs that the runtime calls only for the first pod, such as runc.
+node_runtime_helpers: []
+# The kubelet's program and flags.
+node_kubelet_command: [kubelet]
+node_kubelet_pki: /var/lib/kubelet/pki
+node_kubeconfig: /etc/kubernetes/kubelet.conf
+node_api_server: https://127.0.0.1:6443

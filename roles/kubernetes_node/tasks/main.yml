@@ -1,4 +1,10 @@
 ---
+- name: Install packages from the bundle
+  command:
+    argv: "{{ node_bundle_command }}"
+    expand_argument_vars: false
+  tags: bundle
+
 - name: Install packages
   import_tasks: packages.yml
   tags: prepare
@@ -6,6 +12,12 @@
 - name: Prepare the machine
   import_tasks: prepare.yml
   tags: prepare
+
+- name: Make the container runtime work
+  import_tasks: runtime.yml
+
+- name: Give the kubelet its credentials
+  import_tasks: kubelet.yml
 
 - name: Join the cluster
   import_tasks: join.yml

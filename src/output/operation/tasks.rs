@@ -80,7 +80,13 @@ impl StepTasks {
             let message = message.as_ref().filter(|_| result.get("msg").is_none());
             lines.push(head);
             lines.extend(message.cloned().map(below));
-            lines.extend(field_lines(result).into_iter().map(below));
+            // The step file has the script, and its dozens of lines would hide the error.
+            let mut result = result.clone();
+            let is_script = |cmd: &Value| cmd.to_string().contains(r"\n");
+            if let Some(fields) = result.as_object_mut().filter(|_| verbosity == 0) {
+                fields.retain(|name, value| name != "cmd" || !is_script(value));
+            }
+            lines.extend(field_lines(&result).into_iter().map(below));
             let mut hints = hints.clone();
             hints.retain(|hint| Some(hint) != message);
             let hints = self.hints.new_lines(place.as_deref(), &hints);

@@ -23,12 +23,21 @@ impl RemoteHost {
     ) -> Result<Vec<SelectedProcess>, RemoteHostError> {
         let task = self.task("_processes", json!(ProcessesArgs { selector, signal }));
         let mut outcome = self.run(task, IndexMap::new()).await?;
-        serde_json::from_value(outcome.data.remove("processes").unwrap_or_default()).map_err(|_| {
+        let processes: Vec<SelectedProcess> = serde_json::from_value(
+            outcome.data.remove("processes").unwrap_or_default(),
+        )
+        .map_err(|_| {
             RemoteHostError::new(format!(
                 "{}: its list of processes can't be read",
                 self.name
             ))
-        })
+        })?;
+        if let Some(signal) = signal.filter(|_| !processes.is_empty()) {
+            let ids = Vec::from_iter(processes.iter().map(|one| one.pid.to_string()));
+            let signal = format!("{signal:?}").to_uppercase();
+            self.report_change(format!("Send SIG{signal} to process {}", ids.join(", ")));
+        }
+        Ok(processes)
     }
 
     /// # Errors
@@ -48,11 +57,9 @@ impl RemoteHost {
     /// # Errors
     /// The host can't be reached, or systemd reports a failure.
     pub async fn control_unit(&self, verb: &str, unit: &str) -> Result<(), RemoteHostError> {
-        let args =
-            json!({ "argv": ["systemctl", verb, "--", unit], "expand_argument_vars": false });
-        self.run(self.task("command", args), IndexMap::new())
-            .await
-            .map(drop)
+        self.command(&["systemctl", verb, "--", unit]).await?;
+        self.report_change(format!("systemctl {verb} {unit}"));
+        Ok(())
     }
 
     /// Restarts a component without waiting for it. A static pod gets a signal. A unit is restarted by systemd, which may treat a signal as

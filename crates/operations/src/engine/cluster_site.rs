@@ -7,7 +7,7 @@ use kopsrun_backup::store::BackupStore;
 use kopsrun_backup::{HostRoles, SetDirectory};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::machine::MachineModel;
-use kopsrun_cluster::{RemoteHost, RemoteHostError};
+use kopsrun_cluster::{ChangeObserver, RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
 use kopsrun_language::inventory::Inventory;
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +74,8 @@ pub struct ClusterSite {
     pub etcd_cluster: EtcdClusterKind,
     /// By host. Empty except in [`Self::for_report`].
     pub model_caches: Arc<BTreeMap<String, Arc<OnceCell<MachineModel>>>>,
+    /// Set by [`RunContext::new`](crate::engine::RunContext::new), so that the journal has the changes that no step file makes.
+    pub on_change: Option<Arc<ChangeObserver>>,
 }
 
 /// The hosts that [`ClusterSite::host`] is connecting to. Clones share them.
@@ -170,6 +172,7 @@ impl ClusterSite {
             escalate: (self.escalate)(name),
             etcd_cluster: self.etcd_cluster,
             model_cache: self.model_caches.get(name).cloned(),
+            on_change: self.on_change.clone(),
         })
     }
 

@@ -5,7 +5,7 @@ use super::cluster_site::ClusterSite;
 use super::tagged_playbook::StepFileRun;
 use super::wait::WaitControl;
 use kopsrun_cluster::ClusterLock;
-use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
+use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -36,11 +36,18 @@ pub struct RunContext {
 
 impl RunContext {
     pub fn new(
-        site: ClusterSite,
+        mut site: ClusterSite,
         run: Arc<RecordedRun>,
         mode: RunMode,
         stop: CancellationToken,
     ) -> Self {
+        // Weak: a connection attempt may outlive the run, and must not keep its record open.
+        let record = Arc::downgrade(&run);
+        site.on_change = Some(Arc::new(move |host, task| {
+            if let Some(record) = record.upgrade() {
+                record.emit(change_event(host, task));
+            }
+        }));
         Self {
             site,
             run,
@@ -87,11 +94,24 @@ impl RunContext {
 
     /// `file`: a name in `playbooks/`, or the path of the operator's own playbook.
     pub(crate) fn step_file<'a>(&'a self, file: &'a str) -> StepFileRun<'a> {
-        StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file,
-        }
+        StepFileRun { cx: self, file }
+    }
+}
+
+fn change_event(host: &str, task: String) -> RunEvent {
+    RunEvent::HostResult {
+        host: host.to_owned(),
+        task,
+        item: None,
+        status: TaskStatus::Changed,
+        message: None,
+        result: serde_json::Value::Null,
+        diff: None,
+        delegate: Default::default(),
+        detail: Default::default(),
+        place: None,
+        hints: Vec::new(),
+        duration: 0.0,
     }
 }
 

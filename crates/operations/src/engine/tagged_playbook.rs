@@ -1,8 +1,8 @@
 //! Parts of a step file: one tag of a playbook on one host, inside of a run.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::playbook_path::{self, StepFile};
+use crate::engine::{RunContext, StepFailure};
 use indexmap::IndexMap;
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
 use kopsrun_language::lint::LintLevel;
@@ -15,13 +15,23 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio_util::sync::CancellationToken;
 
+/// Defines the shell function `copy_whole FROM TO [MODE]`. The copy keeps owner and times, and gets its name only when it is whole and
+/// on the disk: on a full disk `cp` leaves an empty file, which an undo would take for the original.
+///
+/// The unfinished copy has a leading dot, so that no kubelet reads it as a manifest. Step files have this text as `kopsrun_copy_whole`.
+const COPY_WHOLE: &str = r#"copy_whole() {
+  unfinished=${2%/*}/.${2##*/}.new
+  cp -pL -- "$1" "$unfinished" && { [ -z "${3-}" ] || chmod "$3" "$unfinished"; } && sync "$unfinished" && mv -fT -- "$unfinished" "$2" && return
+  rm -f -- "$unfinished"
+  return 1
+}"#;
+
 /// A step file and the run that it is for.
 #[derive(Clone, Copy)]
 pub(crate) struct StepFileRun<'a> {
-    pub(crate) site: &'a ClusterSite,
-    pub(crate) run: &'a Arc<RecordedRun>,
+    pub(super) cx: &'a RunContext,
     /// Its name among the playbooks, or the path of the operator's own.
-    pub(crate) file: &'a str,
+    pub(super) file: &'a str,
 }
 
 impl StepFileRun<'_> {
@@ -35,7 +45,15 @@ impl StepFileRun<'_> {
         let request = self.request(host, part, vars)?;
         let what = format!("the tag '{part}' of the step file");
         let unreached = UnreachedDelegate::AsThePlaySays;
-        play(self.site, self.run, &request, host, &what, unreached).await
+        play(
+            &self.cx.site,
+            &self.cx.run,
+            &request,
+            host,
+            &what,
+            unreached,
+        )
+        .await
     }
 
     /// Find what is wrong with the step file while nothing has been changed yet.
@@ -55,9 +73,9 @@ impl StepFileRun<'_> {
         part: &str,
         vars: IndexMap<String, Value>,
     ) -> Result<PlaybookRequest, StepFailure> {
-        let file = playbook_path::locate(self.site, self.run, self.file)?;
-        let is_provisioner = !file.playbook.starts_with(self.run.dir());
-        let request = request(self.site, file.playbook.clone(), host, vars);
+        let file = playbook_path::locate(&self.cx.site, &self.cx.run, self.file)?;
+        let is_provisioner = !file.playbook.starts_with(self.cx.run.dir());
+        let request = request(&self.cx.site, file.playbook.clone(), host, vars);
         let mut request = with_step_file(request, file);
         // The checks ran as root. Variables of the inventory would win over the play's `become`, in the middle of the operation.
         if !is_provisioner {
@@ -76,10 +94,9 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
     request.source = PlaySource::Playbooks(vec![file.playbook]);
     // The step files refuse to run without it.
     (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
-    request.extra_vars.extend(vars([(
-        "kopsrun_copy_whole",
-        Json::from(crate::saved_files::COPY_WHOLE),
-    )]));
+    request
+        .extra_vars
+        .extend(vars([("kopsrun_copy_whole", Json::from(COPY_WHOLE))]));
     request.roles_path.splice(0..0, file.roles);
     request.system_path = true;
     request
@@ -156,10 +173,13 @@ pub(crate) fn check_edited(
     Ok(())
 }
 
-/// What a playbook is told. Text is data there, and never templated.
-pub(crate) fn vars<'a>(told: impl IntoIterator<Item = (&'a str, Json)>) -> IndexMap<String, Value> {
-    let told = told.into_iter();
-    told.map(|(name, value)| (name.to_owned(), Value::from_json(&value)))
+/// Variables for a playbook. Their text is data there, and never templated.
+pub(crate) fn vars<'a>(
+    pairs: impl IntoIterator<Item = (&'a str, Json)>,
+) -> IndexMap<String, Value> {
+    pairs
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), Value::from_json(&value)))
         .collect()
 }
 

@@ -1,10 +1,11 @@
 //! Programs of a healthy node, brought to this controller: what gets them then is the same to the byte.
 
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::host::read_architecture;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion};
 use kopsrun_cluster::machine::programs::{UNPACKED_PROGRAMS, find_programs_script};
-use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::{RecordedRun, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value, json};
@@ -27,7 +28,10 @@ pub(crate) fn binary_cache_dir(run: &RecordedRun) -> PathBuf {
 pub(crate) fn clear(cx: &RunContext) {
     let lately = Timestamp::now() - SignedDuration::from_hours(24);
     let tries = cx.list_tries(&[&cx.run.meta().command], lately);
-    let tries = tries.iter().flatten().filter(|one| one.state != RunState::Running);
+    let tries = tries
+        .iter()
+        .flatten()
+        .filter(|one| one.state != RunState::Running);
     let tries = tries.map(|one| cx.site.runs.entry(&one.meta.id).join(PROGRAMS));
     for cache_dir in tries.chain([binary_cache_dir(&cx.run)]) {
         // Most runs had none.
@@ -96,10 +100,11 @@ impl EtcdPrograms {
             Ok::<_, StepFailure>(())
         };
         let downloaded = download.await;
-        if dir.starts_with(UNPACKED_PROGRAMS) {
-            remote
-                .script(&format!("rm -rf --one-file-system {}", quote(dir)))
-                .await?;
+        if dir
+            .strip_prefix(UNPACKED_PROGRAMS)
+            .is_some_and(|name| !name.contains('/'))
+        {
+            remote.remove(dir).await?;
         }
         downloaded?;
         let output = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
@@ -115,7 +120,7 @@ pub(crate) async fn check_same_architecture(
     from: &RemoteHost,
     to: &RemoteHost,
 ) -> Result<(), StepFailure> {
-    let (has, needs) = tokio::try_join!(from.script("uname -m"), to.script("uname -m"))?;
+    let (has, needs) = tokio::try_join!(read_architecture(from), read_architecture(to))?;
     if has == needs {
         Ok(())
     } else {
@@ -135,6 +140,15 @@ pub(crate) async fn download_binary(
     path: &str,
     to: &Path,
 ) -> Result<(), StepFailure> {
+    download(remote, remote.task("fetch", json!({ "src": path })), to).await
+}
+
+/// The same for all that a task streams.
+pub(crate) async fn download(
+    remote: &RemoteHost,
+    task: host::ModuleTask,
+    to: &Path,
+) -> Result<(), StepFailure> {
     let part = to.with_extension("part");
     let failed = |error: io::Error| StepFailure::new(format!("{}: {error}", part.display()));
     if let Some(dir) = to.parent() {
@@ -148,7 +162,6 @@ pub(crate) async fn download_binary(
         .open(&part)
         .map_err(failed)?;
     let mut file = tokio::fs::File::from_std(file);
-    let task = remote.task("fetch", json!({ "src": path }));
     let outcome = remote.link.fetch(task, &mut file).await?;
     if outcome.failed {
         return Err(remote.module_error("fetch", &outcome).into());

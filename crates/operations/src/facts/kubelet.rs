@@ -47,10 +47,7 @@ pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<(RemoteHost, String)
         let unit = machine
             .kubelet_unit()
             .filter(|unit| unit.is_enabled && !unit.is_active)?;
-        remote
-            .script(&format!("test -e {}", quote(&machine.kubelet_kubeconfig())))
-            .await
-            .ok()?;
+        remote.stat(&machine.kubelet_kubeconfig()).await.ok()??;
         Some((remote, unit.name.clone()))
     });
     join_all(look).await.into_iter().flatten().collect()

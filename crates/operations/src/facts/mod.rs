@@ -7,6 +7,7 @@ pub mod concurrent_maintenance;
 pub(crate) mod control_plane;
 pub(crate) mod copy_binary;
 pub mod etcd;
+pub(crate) mod host;
 pub mod kubelet;
 pub(crate) mod machine;
 pub mod name;

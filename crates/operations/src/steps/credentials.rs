@@ -1,8 +1,10 @@
 //! Puts the shares of a new node on its machine: files as they are told, certificates made for it there. Private keys are made on
 //! the machine and never leave it.
 
+use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::host_files;
+use crate::engine::tagged_playbook::vars;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::node_files::{NodeFile, SiblingCertificate};
 use crate::tools::sign_certs;
@@ -12,9 +14,10 @@ use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{FileRights, HostFile, KeyState, key_of};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_cluster::quote;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) const STEP_FILE: &str = "certificates.yml";
 /// Clocks of nodes may be apart: certificates are good from a little earlier.
 const SKEW: SignedDuration = SignedDuration::from_mins(5);
 /// One that ends sooner is made anew at once.
@@ -22,13 +25,20 @@ const LEAST: SignedDuration = SignedDuration::from_hours(24);
 
 /// Put them in place. `signer` is the peer, whose authorities sign.
 pub(crate) async fn place(
+    cx: &RunContext,
     shares: &[NodeFile],
     remote: &RemoteHost,
     signer: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
     let missing = missing_files(shares, remote, adoption).await?;
-    make_directories(&missing, remote).await?;
+    let directories = missing
+        .iter()
+        .filter_map(|share| Some(share.path().rsplit_once('/')?.0));
+    let directories = BTreeSet::from_iter(directories.filter(|path| !path.is_empty()));
+    remote
+        .make_directories(&Vec::from_iter(directories), "755")
+        .await?;
     for share in &missing {
         match share {
             NodeFile::File {
@@ -43,7 +53,15 @@ pub(crate) async fn place(
                     }
                     _ => None,
                 });
-                make(sibling, is_first == Some(false), remote, signer, adoption).await?;
+                make(
+                    cx,
+                    sibling,
+                    is_first == Some(false),
+                    remote,
+                    signer,
+                    adoption,
+                )
+                .await?;
             }
         }
     }
@@ -114,35 +132,38 @@ fn is_valid_certificate(
 
 /// `shares_key`: an earlier certificate has the same key file, so that key stays.
 async fn make(
+    cx: &RunContext,
     sibling: &SiblingCertificate,
     shares_key: bool,
     remote: &RemoteHost,
     signer: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
+    let [mode, owner, group] = &sibling.key_rights;
+    let key = vars([
+        ("certificate_key", json!(sibling.key)),
+        ("certificate_keeps_key", json!(shares_key)),
+        ("certificate_key_mode", json!(mode)),
+        ("certificate_key_owner", json!(format!("{owner}:{group}"))),
+    ]);
+    let step_file = cx.step_file(STEP_FILE);
+    step_file
+        .run(&remote.name, "key", key.clone())
+        .await
+        .map_err(|why| why.hint("that host needs openssl"))?;
     let new_key = format!("{}.new", sibling.key);
-    let keep = if shares_key {
-        format!("cp -- {} \"$k\"; ", quote(&sibling.key))
-    } else {
-        String::new()
-    };
-    let script = format!(
-        "umask 077; k={}; {keep}[ -s \"$k\" ] || openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out \"$k\" 2>/dev/null\n\
-         openssl pkey -in \"$k\" -pubout -outform DER | openssl base64 -A",
-        quote(&new_key)
-    );
-    let public = remote.script(&script).await?;
+    let public = remote
+        .command(&["openssl", "pkey", "-pubout", "-in", &new_key])
+        .await?;
+    let public = String::from_iter(public.lines().filter(|line| !line.starts_with("-----")));
     let public = base64::engine::general_purpose::STANDARD
-        .decode(public.trim())
-        .ok()
-        .filter(|key| !key.is_empty());
-    let public = public.ok_or_else(|| {
-        StepFailure::new(format!(
-            "{}: a private key could not be generated",
-            remote.name
-        ))
-        .hint("install openssl on that host")
-    })?;
+        .decode(public)
+        .map_err(|_| {
+            StepFailure::new(format!(
+                "{}: the public key of {new_key} can't be read",
+                remote.name
+            ))
+        })?;
     let rename = |text: &str| adoption.name(text);
     let now = Timestamp::now();
     let lasts = sibling.of.not_after.duration_since(sibling.of.not_before);
@@ -161,14 +182,7 @@ async fn make(
     let signed =
         sign_certs::sign(signer, &sibling.authority_key, &renewal, &sibling.authority).await?;
     // Its key first: who is stopped in between finds no certificate, and makes it anew.
-    let [mode, owner, group] = &sibling.key_rights;
-    let script = format!(
-        "chown {} {key} && chmod {mode} {key} && mv -fT -- {key} {}",
-        quote(&format!("{owner}:{group}")),
-        quote(&sibling.key),
-        key = quote(&new_key)
-    );
-    remote.script(&script).await?;
+    step_file.run(&remote.name, "install-key", key).await?;
     let chain = [&signed].into_iter().chain(&sibling.chain);
     let certificate: String = chain.map(IssuedCertificate::pem).collect();
     put(
@@ -189,21 +203,5 @@ async fn put(
     remote
         .write(path, content, [mode, owner, group], false)
         .await?;
-    Ok(())
-}
-
-/// The directories of these files, in one request; those that are there stay as they are.
-async fn make_directories(shares: &[&NodeFile], remote: &RemoteHost) -> Result<(), StepFailure> {
-    let paths = shares.iter().map(|share| share.path());
-    let directories = paths.filter_map(|path| Some(quote(path.rsplit_once('/')?.0)));
-    let directories: BTreeSet<String> = directories.collect();
-    if !directories.is_empty() {
-        let all: Vec<String> = directories.into_iter().collect();
-        let script = format!(
-            "for d in {}; do [ -d \"$d\" ] || mkdir -p -m 755 \"$d\" || exit; done",
-            all.join(" ")
-        );
-        remote.script(&script).await?;
-    }
     Ok(())
 }

@@ -8,11 +8,22 @@ use std::collections::BTreeMap;
 /// Load balancers leave out nodes that have this label, whatever its value.
 const BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 const OURS: &str = "kopsrun";
+const JOINING: &str = " while it joins, run ";
 
 /// What is noted on a node while this run keeps pods off it.
 pub fn mark(run: &RecordedRun) -> String {
     let meta = run.meta();
     format!("{}@{}, run {}", meta.user, meta.host, run.id())
+}
+
+/// The same for a node that has never been in service. It is in the cluster, so that every controller knows.
+pub(crate) fn join_mark(run: &RecordedRun) -> String {
+    mark(run).replacen(", run ", JOINING, 1)
+}
+
+/// A run keeps pods off the node since it has appeared.
+pub(crate) fn is_joining(node: &Node) -> bool {
+    cordoned_by(node).is_some_and(|cordon| cordon.ours && cordon.by.contains(JOINING))
 }
 
 /// A run did it, not a person: whichever run goes on takes it back.

@@ -1,11 +1,13 @@
 //! Starts and stops the control plane of a host, whoever runs it: systemd or the kubelet.
 
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{RunContext, StepFailure, WaitControl};
 use crate::facts::control_plane::{list_stopped, why_not_serving};
 use crate::facts::machine::read_machine;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSignal};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel, ProcessSignal};
+use serde_json::json;
 use std::time::Duration;
 
 /// How long a part may take to be there again: a kubelet waits up to five minutes before it tries a pod once more.
@@ -19,6 +21,42 @@ pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> 
         if let Some(unit) = component.supervisor.unit() {
             remote.control_unit("start", unit).await?;
         }
+    }
+    Ok(())
+}
+
+/// Restarts components that read a file which was changed, and returns at once. `before` has them as they were before the change.
+pub(crate) async fn restart(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    before: &[ComponentState],
+) -> Result<(), StepFailure> {
+    let (pods, services): (Vec<_>, Vec<_>) = before.iter().partition(|one| one.is_pod());
+    let units = Vec::from_iter(services.iter().filter_map(|one| one.supervisor.unit()));
+    if !units.is_empty() {
+        let units = vars([("restart_units", json!(units))]);
+        cx.step_file("restart.yml")
+            .run(&remote.name, "restart", units)
+            .await?;
+    }
+    if pods.is_empty() {
+        return Ok(());
+    }
+    // A kubelet restarts a pod by itself when its manifest has changed.
+    let now = read_machine(remote).await?;
+    let is_untouched = |pod: &&ComponentState| {
+        now.components
+            .iter()
+            .any(|one| (one.kind, &one.files) == (pod.kind, &pod.files))
+    };
+    for process in pods
+        .into_iter()
+        .filter(is_untouched)
+        .filter_map(|pod| pod.process.as_ref())
+    {
+        remote
+            .signal_process(process.pid, ProcessSignal::Term)
+            .await?;
     }
     Ok(())
 }

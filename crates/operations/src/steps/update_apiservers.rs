@@ -7,12 +7,11 @@ use crate::engine::{groups, host_files};
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::urls;
+use crate::steps::supervise;
 use crate::wording::count_of;
-use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,8 +85,7 @@ struct ApiServerEdit {
     path: String,
     content: HostFile,
     text: String,
-    /// None: a kubelet sees by itself that a manifest has changed.
-    unit: Option<String>,
+    server: ComponentState,
 }
 
 /// The arguments with which API servers run now, a line each.
@@ -163,7 +161,7 @@ impl UpdateApiServers {
             path: path.clone(),
             content,
             text,
-            unit: server.supervisor.unit().map(str::to_owned),
+            server: server.clone(),
         }))
     }
 
@@ -189,7 +187,7 @@ impl UpdateApiServers {
                 path,
                 content,
                 text,
-                unit,
+                server,
             })) = self.outdated_file(&host, &members).await
             else {
                 continue;
@@ -198,12 +196,7 @@ impl UpdateApiServers {
             remote
                 .write(&path, text.as_bytes(), [mode, owner, group], false)
                 .await?;
-            if let Some(unit) = unit {
-                let args = json!({ "name": unit, "state": "restarted", "daemon_reload": true });
-                remote
-                    .run(remote.task("systemd", args), IndexMap::new())
-                    .await?;
-            }
+            supervise::restart(&self.cx, &remote, &[server]).await?;
             self.wait_for_restart(&remote, &members).await?;
             api::wait_for_apiserver(&self.cx.site, &host, SERVES, self.cx.wait()).await?;
         }

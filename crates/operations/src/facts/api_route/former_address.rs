@@ -3,6 +3,7 @@
 
 use super::NodeRoute;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::host::list_addresses;
 use crate::facts::node;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
@@ -42,11 +43,12 @@ pub(crate) async fn lacks_all(
         .into_iter()
         .filter_map(|text| plain_ip(text))
         .collect();
-    let has_one = |own: String| {
-        let mut own = own.split([' ', '/']).filter_map(plain_ip);
-        own.any(|ip| plain.contains(&ip))
+    let has_one = |own: Vec<String>| {
+        own.iter()
+            .filter_map(|one| plain_ip(one))
+            .any(|ip| plain.contains(&ip))
     };
-    !plain.is_empty() && !machine.script("ip -o addr").await.map_or(true, has_one)
+    !plain.is_empty() && !list_addresses(machine).await.map_or(true, has_one)
 }
 
 fn plain_ip(text: &str) -> Option<IpAddr> {

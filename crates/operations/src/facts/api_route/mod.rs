@@ -71,21 +71,25 @@ pub async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
     api_server::why_not_ready(status).is_none()
 }
 
-/// Sets `$due`, and makes the machine's kubeconfigs the script's arguments. The kubelet's is the first.
-pub(crate) fn begin_script(machine: &MachineModel) -> String {
+/// Those that the machine's components name. The kubelet's is the first.
+pub(crate) fn list_kubeconfigs(machine: &MachineModel) -> Vec<String> {
     let named = machine
         .components
         .iter()
         .filter_map(ComponentState::kubeconfig);
-    let paths = [machine.kubelet_kubeconfig()].into_iter().chain(named);
-    let paths = Vec::from_iter(paths.map(|path| quote(&path))).join(" ");
-    format!("due={CHANGED_KUBECONFIGS}; set -- {paths} {KUBE_DIR}/*.conf\n")
+    [machine.kubelet_kubeconfig()]
+        .into_iter()
+        .chain(named)
+        .collect()
 }
 
 impl NodeRoute {
     pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
         let machine = read_machine(&remote).await?;
-        let text = remote.script(&(begin_script(&machine) + READ)).await?;
+        let paths =
+            Vec::from_iter(list_kubeconfigs(&machine).iter().map(|path| quote(path))).join(" ");
+        let script = format!("due={CHANGED_KUBECONFIGS}; set -- {paths} {KUBE_DIR}/*.conf\n{READ}");
+        let text = remote.script(&script).await?;
         let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
         let kubelet = all("kubelet ").find_map(host_and_port);
         let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));

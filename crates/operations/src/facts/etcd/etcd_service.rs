@@ -4,6 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::machine::refuse_obstacles;
 use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
@@ -176,17 +177,19 @@ impl EtcdService {
         ])
     }
 
-    /// A script that prints the end of what etcd has said.
-    pub(crate) fn log(&self) -> String {
-        if self.pod {
-            return "f=$(ls -td /var/log/pods/kube-system_etcd-*/etcd/*.log 2>/dev/null | head -n 1); \
-                    [ -z \"$f\" ] || tail -n 5 \"$f\"; exit 0"
-                .to_owned();
-        }
-        format!(
-            "journalctl -u {} -n 5 -o cat --no-pager 2>/dev/null; exit 0",
-            quote(self.unit())
-        )
+    /// Adds hints: where to look, and the last lines of its log on that host.
+    pub(crate) async fn add_log(&self, remote: &RemoteHost, failure: StepFailure) -> StepFailure {
+        let script = if self.pod {
+            r#"f=$(ls -td /var/log/pods/kube-system_etcd-*/etcd/*.log | head -n 1); [ -z "$f" ] || tail -n 5 "$f""#.to_owned()
+        } else {
+            format!(
+                "journalctl -u {} -n 5 -o cat --no-pager",
+                quote(self.unit())
+            )
+        };
+        let log = remote.script(&script).await.unwrap_or_default();
+        let hints = log.lines().map(|line| format!("etcd log: {line:.500}"));
+        hints.fold(failure.hint(self.advice()), StepFailure::hint)
     }
 
     /// Where a person looks when it doesn't start or end.

@@ -47,8 +47,7 @@ pub(crate) async fn database(
         format!("{}/member/snap/db", host.data_dir),
         scratch.path().join("db"),
     );
-    let missing = format!("[ -e {} ] || echo missing", kopsrun_cluster::quote(&path));
-    if !host.remote.script(&missing).await?.is_empty() {
+    if host.remote.stat(&path).await?.is_none() {
         return Ok(Err(format!("{path} is missing")));
     }
     copy_binary::download_binary(&host.remote, &path, &copy).await?;
@@ -131,10 +130,9 @@ impl KnownMembers {
 
 /// A new machine: no etcd is set up there, none runs, and no data lie at the usual place.
 pub(crate) async fn is_empty(remote: &RemoteHost) -> bool {
-    let data = "[ ! -e /var/lib/etcd/member ] || echo data";
     matches!(etcd_settings::settings(remote).await, Ok(None))
         && !super::detect_quorum::may_run_etcd(remote).await
-        && remote.script(data).await.is_ok_and(|said| said.is_empty())
+        && remote.stat("/var/lib/etcd/member").await == Ok(None)
 }
 
 /// Its etcd is to listen at an address that the machine has no more, so it can't start.

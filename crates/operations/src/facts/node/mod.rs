@@ -21,9 +21,7 @@ use kopsrun_runner::facts::FactCache;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A script that tells which machine a host is; Kubernetes knows its nodes' machines by it.
-pub const MACHINE_ID: &str = "cat /etc/machine-id";
-/// The same, and what there is of a kubelet: images are copied together with their id.
+/// Prints the machine ID, and what there is of a kubelet: images are copied together with their ID.
 const KUBELET: &str = concat!(
     "cat /etc/machine-id; ls -d ",
     KUBELET_KUBECONFIG,

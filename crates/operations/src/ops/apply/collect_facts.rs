@@ -11,6 +11,7 @@ use crate::engine::run_identity::RunIdentity;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::status;
+use crate::facts::host::read_machine_id;
 use crate::facts::node::{self, api};
 use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
@@ -218,9 +219,9 @@ impl<'a> LiveCluster<'a> {
             });
         }
         // It would be joined under one name, and removed under the other.
-        let id = remote.script(node::MACHINE_ID).await?;
+        let id = read_machine_id(&remote).await?;
         let is_same = |other: &&Node| {
-            machine_id(other) == Some(id.trim()) && !self.declared_nodes.contains(node::name(other))
+            machine_id(other) == Some(&id) && !self.declared_nodes.contains(node::name(other))
         };
         Ok(match self.nodes.iter().find(is_same) {
             Some(other) => MachineFinding::RunsNode(node::name(other).to_owned()),

@@ -11,6 +11,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::etcd::stored_data;
+use crate::facts::host::read_machine_id;
 use crate::facts::node;
 use crate::steps::{maintenance_cordon, remove};
 use kopsrun_cluster::etcd::etcd_settings::host_of;
@@ -254,7 +255,7 @@ async fn is_same_machine(
         return Ok(false);
     }
     Ok(match &host.machine_id {
-        Some(id) => remote.script(node::MACHINE_ID).await?.trim() == id,
+        Some(id) => read_machine_id(remote).await? == *id,
         // An etcd host without data: only an interrupted removal has seen that it is the member's.
         None => host.is_half_removed && stored.is_none(),
     })

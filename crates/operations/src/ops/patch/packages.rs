@@ -1,16 +1,23 @@
-//! The package manager of one host, through `packages.sh`.
+//! The package manager of one host: `packages.sh` reads, and `playbooks/patch.yml` changes.
 
 use super::PatchOptions;
+use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::tagged_playbook::vars;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ProcessSelector;
 use kopsrun_cluster::quote;
 use serde::Deserialize;
 use serde::Serialize;
+use serde_json::json;
 use std::collections::BTreeSet;
 
-const FUNCTIONS: &str = include_str!("packages.sh");
+const STEP_FILE: &str = "patch.yml";
+const FUNCTIONS: &str = concat!(
+    include_str!("../../../../../roles/os_packages/files/packages.sh"),
+    include_str!("packages.sh")
+);
 /// They have commands of their own, which keep to the rules for versions.
 const OF_THE_CLUSTER: [&str; 6] = [
     "kubelet",
@@ -83,6 +90,8 @@ fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFa
 pub(super) struct HostPackages {
     pub(super) remote: RemoteHost,
     functions: String,
+    /// As the inventory names it; mostly empty.
+    manager: String,
     named: Vec<String>,
 }
 
@@ -92,9 +101,10 @@ impl HostPackages {
         host: &str,
         options: &PatchOptions,
     ) -> Result<Self, StepFailure> {
-        let manager = quote(&(site.variable)(host, "ansible_pkg_mgr").unwrap_or_default());
+        let manager = (site.variable)(host, "ansible_pkg_mgr").unwrap_or_default();
         let functions = format!(
-            "manager={manager}; restartable={}; named={}; security={}\n{FUNCTIONS}",
+            "manager={}; restartable={}; named={}; security={}\n{FUNCTIONS}",
+            quote(&manager),
             quote(&restartable_services(site, host)?),
             quote(&options.packages.join(" ")),
             options.security
@@ -102,6 +112,7 @@ impl HostPackages {
         Ok(Self {
             remote: site.host(host).await?,
             functions,
+            manager,
             named: options.packages.clone(),
         })
     }
@@ -143,8 +154,11 @@ impl HostPackages {
         Ok(state)
     }
 
-    /// A line `restarted UNIT` or `stale UNIT` for each service that uses a replaced program or library.
-    pub(super) async fn restart_services(&self) -> Result<String, StepFailure> {
+    /// Of the services that use a replaced program or library: those that were restarted, and those that wait for the next boot.
+    pub(super) async fn restart_services(
+        &self,
+        cx: &RunContext,
+    ) -> Result<[Vec<String>; 2], StepFailure> {
         let processes = self
             .remote
             .select_processes(ProcessSelector::ReplacedCode, None)
@@ -154,8 +168,18 @@ impl HostPackages {
                 .iter()
                 .filter_map(|one| one.unit.as_deref().map(quote)),
         );
-        self.call(&format!("restart {}", Vec::from_iter(units).join(" ")))
-            .await
+        let sorted = self
+            .call(&format!(
+                "sort_services {}",
+                Vec::from_iter(units).join(" ")
+            ))
+            .await?;
+        let [restarted, stale] = ["restart ", "stale "].map(|word| words_after(&sorted, word));
+        let services = vars([("patch_services", json!(restarted))]);
+        cx.step_file(STEP_FILE)
+            .run(&self.remote.name, "restart", services)
+            .await?;
+        Ok([restarted, stale])
     }
 
     fn is_left_out(&self, package: &str, from: &str, to: &str) -> bool {
@@ -166,29 +190,41 @@ impl HostPackages {
             && !self.named.iter().any(|named| package.starts_with(named))
     }
 
-    pub(super) async fn download(&self, updates: &[PackageUpdate]) -> Result<(), StepFailure> {
-        if !updates.is_empty() {
-            self.call(&format!("download {}", names(updates))).await?;
+    pub(super) async fn download(
+        &self,
+        cx: &RunContext,
+        updates: &[PackageUpdate],
+    ) -> Result<(), StepFailure> {
+        if updates.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        self.run_tag(cx, "download", updates).await
     }
 
-    /// In a session of its own: it comes to its end also when kopsrun or the connection doesn't.
-    pub(super) async fn install(&self, updates: &[PackageUpdate]) -> Result<(), StepFailure> {
-        let script = quote(&format!("{}\ninstall {}", self.functions, names(updates)));
-        let detached = format!(
-            "mkdir -p $state; setsid -w flock -o $state sh -c {script} </dev/null >>$state/log 2>&1 || {{ tail -n 5 $state/log >&2; exit 1; }}"
-        );
-        self.call(&detached)
-            .await
-            .map(drop)
+    pub(super) async fn install(
+        &self,
+        cx: &RunContext,
+        updates: &[PackageUpdate],
+    ) -> Result<(), StepFailure> {
+        let installed = self.run_tag(cx, "install", updates).await;
+        installed
             .map_err(|why| why.hint("the full output is on the node in /var/lib/kopsrun/patch/log"))
     }
-}
 
-fn names(updates: &[PackageUpdate]) -> String {
-    updates
-        .iter()
-        .map(|update| quote(&update.name) + " ")
-        .collect()
+    pub(super) async fn run_tag(
+        &self,
+        cx: &RunContext,
+        tag: &str,
+        updates: &[PackageUpdate],
+    ) -> Result<(), StepFailure> {
+        let names = Vec::from_iter(updates.iter().map(|update| &update.name));
+        let variables = vars([
+            ("patch_manager", json!(self.manager)),
+            ("patch_packages", json!(names)),
+            ("patch_named_packages", json!(self.named)),
+        ]);
+        cx.step_file(STEP_FILE)
+            .run(&self.remote.name, tag, variables)
+            .await
+    }
 }

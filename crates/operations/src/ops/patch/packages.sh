@@ -1,15 +1,6 @@
-# What `kopsrun patch` runs on a host: one of these functions is called at the end.
-# $manager is apt or dnf, or empty; $named are the packages that the operator has named; $security is true or false.
-# $restartable are patterns of the services that may be restarted.
+# What `kopsrun patch` reads on a host. It follows the functions of the role os_packages, and one function is called at the end.
+# $security is true or false; $restartable are patterns of the services that may be restarted.
 # shellcheck shell=sh disable=SC2154
-set -e
-export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-state=/var/lib/kopsrun/patch
-case $manager in apt | dnf) ;; *)
-  if [ -e /etc/debian_version ]; then manager=apt; elif command -v dnf >/dev/null; then manager=dnf; else echo "it has neither apt nor dnf" >&2; exit 1; fi
-esac
-apt="apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
-dnf="dnf -qy --setopt=skip_if_unavailable=False"
 
 refresh() {
   # A source that doesn't answer must not look as if it had no updates.
@@ -67,31 +58,6 @@ kept() {
   esac | xargs -rn 1 echo kept
 }
 
-upgrade() { # options and packages
-  case $manager in
-    apt) $apt --no-remove --only-upgrade ${named:+--allow-change-held-packages} install "$@" ;;
-    dnf) $dnf ${named:+--setopt=disable_excludes=all} upgrade "$@" ;;
-  esac
-}
-
-is_interrupted() { [ "$manager" = apt ] && [ "$(dpkg --audit; ls /var/lib/dpkg/updates)" ]; }
-
-download() { # packages
-  # apt refuses until dpkg has finished, and that waits for the drain.
-  ! is_interrupted || return 0
-  case $manager in apt) upgrade --download-only "$@" ;; dnf) upgrade --downloadonly "$@" ;; esac >/dev/null
-}
-
-# apt forgets the hold of a package that it upgrades.
-install() { # packages
-  if [ "$manager" = apt ]; then
-    apt-mark showhold >>$state/held
-    trap 'xargs -r apt-mark hold <$state/held >/dev/null && rm $state/held' EXIT
-    ! is_interrupted || dpkg --force-confdef --force-confold --configure -a
-  fi
-  [ $# = 0 ] || upgrade "$@"
-}
-
 may_restart() { # unit
   set -f
   for pattern in $restartable; do
@@ -102,9 +68,9 @@ may_restart() { # unit
 }
 
 # Services that use a program or library which was replaced. An unknown one may carry the network or disks, and gets it at the next boot.
-restart() { # units
+sort_services() { # units
   for unit; do
-    if may_restart "$unit"; then systemctl try-restart -- "$unit" </dev/null; echo "restarted $unit"; else echo "stale $unit"; fi
+    if may_restart "$unit"; then echo "restart $unit"; else echo "stale $unit"; fi
   done
 }
 

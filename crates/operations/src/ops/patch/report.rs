@@ -32,7 +32,9 @@ pub(super) struct PatchedHost {
 }
 
 /// What the last try has written, if it wanted the same and came to no end; and hosts that any has left out of service.
-pub(super) fn find_unfinished_report(cx: &RunContext) -> Result<BTreeMap<String, PatchedHost>, StepFailure> {
+pub(super) fn find_unfinished_report(
+    cx: &RunContext,
+) -> Result<BTreeMap<String, PatchedHost>, StepFailure> {
     let since = Timestamp::now() - SignedDuration::from_hours(30 * 24);
     let tries = cx.list_tries(&[super::COMMAND], since)?;
     let written = tries.into_iter().find_map(|run| {

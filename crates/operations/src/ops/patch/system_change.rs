@@ -1,7 +1,7 @@
 //! What `patch` does to a node that is drained: install, then reboot or restart services.
 
 use super::advisory::{self, ScannerFinding};
-use super::packages::{HostPackages, SystemState, words_after};
+use super::packages::{HostPackages, SystemState};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use crate::engine::StepFailure;
@@ -79,15 +79,15 @@ impl SystemChange {
             done.updates.retain(|update| !updates.contains(update));
             done.updates.extend(updates.clone());
         })?;
-        packages.install(&updates).await?;
+        packages.install(&rollout.cx, &updates).await?;
         let now = packages.state("true").await?;
         if self.must_reboot(host, &now) {
             reboot(rollout, packages, &now.boot_id).await?;
         } else {
-            let said = packages.restart_services().await?;
+            let [restarted, stale] = packages.restart_services(&rollout.cx).await?;
             self.record(&rollout.cx.run, host, |done| {
-                done.restarted.extend(words_after(&said, "restarted "));
-                done.stale = words_after(&said, "stale ");
+                done.restarted.extend(restarted);
+                done.stale = stale;
             })?;
         }
         let boot_id = packages.remote.read_kernel().await?.boot_id;
@@ -163,10 +163,7 @@ async fn reboot(
 ) -> Result<(), StepFailure> {
     let remote = &packages.remote;
     rollout.cx.progress(format!("rebooting {}", remote.name));
-    // The answer is quicker than the reboot that way.
-    remote
-        .script("setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &")
-        .await?;
+    packages.run_tag(&rollout.cx, "reboot", &[]).await?;
     wait(rollout, &remote.name, async || {
         let now = tokio::time::timeout(ANSWER, remote.read_kernel())
             .await
@@ -203,11 +200,11 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
 }
 
 impl NodeChange for SystemChange {
-    fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
+    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
         let each: Vec<_> = self
             .hosts
             .values()
-            .map(|(packages, state)| packages.download(&state.updates))
+            .map(|(packages, state)| packages.download(&rollout.cx, &state.updates))
             .collect();
         Box::pin(async { join_all(each).await.into_iter().collect() })
     }

@@ -12,7 +12,6 @@ use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_PKI, MANIFESTS};
-use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 
@@ -187,8 +186,7 @@ pub(super) async fn require_named_files(
             continue;
         }
         for host in &spec.control_plane_hosts {
-            let script = format!("[ ! -e {} ] || echo yes", quote(&path));
-            if site.host(host).await?.script(&script).await?.trim() != "yes" {
+            if site.host(host).await?.stat(&path).await?.is_none() {
                 return Err(StepFailure::new(format!(
                     "the API server needs {path} for --{flag}, but neither the backup set nor {host} has it"
                 ))

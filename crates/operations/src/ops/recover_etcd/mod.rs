@@ -7,9 +7,9 @@
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
-use crate::engine::intents::read_intent;
 use crate::engine::groups::GROUP;
 use crate::engine::intents;
+use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
@@ -115,9 +115,10 @@ impl Operation for RecoverOptions {
         if !ended.is_done() {
             return Ok(ended.into_report(cx, OperationReport::done(""), "no data was changed"));
         }
-        let rescued = read_intent::<RescuedSet>(&cx.site, cx.run.id(), RESCUED)?.ok_or_else(|| {
-            StepFailure::new("the run record doesn't have the name of the new backup set")
-        })?;
+        let rescued =
+            read_intent::<RescuedSet>(&cx.site, cx.run.id(), RESCUED)?.ok_or_else(|| {
+                StepFailure::new("the run record doesn't have the name of the new backup set")
+            })?;
         let restore = self.restore_options(rescued.set);
         // The restore was shown and confirmed with the rescue.
         let mut cx = cx.clone();

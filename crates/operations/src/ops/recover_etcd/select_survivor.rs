@@ -9,13 +9,14 @@ use crate::facts::etcd::detect_quorum::majority;
 use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::stored_data::{self, KnownMembers};
 use crate::facts::etcd::{self, status};
+use crate::facts::host::list_matching;
 use crate::ops::restore_etcd::collect_facts;
 use jiff::Timestamp;
 use kopsrun_backup::manifest::MemberThen;
 use kopsrun_backup::{KnownCluster, KnownClusters, snapshot};
+use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
-use kopsrun_cluster::{ObservedMember, quote};
 use std::collections::BTreeMap;
 
 /// A host with data of the cluster.
@@ -248,9 +249,11 @@ fn furthest(
 
 async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
     let database = format!("{}/member/snap/db", host.data_dir);
-    let script = format!("stat -c %s {} 2>/dev/null; exit 0", quote(&database));
-    let text = host.remote.script(&script).await?;
-    Ok(text.trim().parse().unwrap_or_default())
+    Ok(host
+        .remote
+        .stat(&database)
+        .await?
+        .map_or(0, |file| file.size))
 }
 
 /// How far the log of a host goes: its last two files, which a crash may have cut at any byte.
@@ -263,12 +266,13 @@ pub(super) async fn read_log<T>(
     host: &RestoreHost,
     read: fn(&[&[u8]]) -> T,
 ) -> Result<T, StepFailure> {
-    let script = format!(
-        "ls {}/*.wal 2>/dev/null | tail -n 2; exit 0",
-        quote(&host.service.wal_dir())
+    let names = list_matching(&host.remote, &host.service.wal_dir(), "*.wal").await?;
+    let names = Vec::from_iter(
+        names
+            .iter()
+            .skip(names.len().saturating_sub(2))
+            .map(String::as_str),
     );
-    let names = host.remote.script(&script).await?;
-    let names: Vec<&str> = names.lines().map(str::trim).collect();
     // etcd makes each file 64 MB long, mostly zeros: they are read where they arrive.
     let fetched = host_files::fetch(&host.remote, &names).await?;
     let tar = fetched.expose();

@@ -8,6 +8,7 @@ mod without_quorum;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::engine::intents::read_intent;
 use crate::engine::run_identity::RunIdentity;
 use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum;
@@ -15,14 +16,12 @@ use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::{self, stored_data};
 use crate::ops::recover_etcd;
 use crate::ops::replace_node;
-use crate::engine::intents::read_intent;
 use crate::ops::restore_etcd::{self, INTENT, facts::RestoreIntent};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::KnownCluster;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
-use kopsrun_safe_types::foreign::JoinName;
 use std::fmt;
 
 /// One operation on the way back. Shown as the command that does the same, where there is one.
@@ -187,7 +186,9 @@ impl DisasterFacts<'_> {
         &self,
         serving: Option<(u64, usize)>,
     ) -> Result<Option<RecoveryAction>, StepFailure> {
-        let intent = |run: &RunSummary| read_intent::<RestoreIntent>(self.site, &run.meta.id, INTENT).transpose();
+        let intent = |run: &RunSummary| {
+            read_intent::<RestoreIntent>(self.site, &run.meta.id, INTENT).transpose()
+        };
         let run = self.find_unfinished_run(|run| {
             [restore_etcd::COMMAND, recover_etcd::COMMAND].contains(&run.meta.command.as_str())
                 && intent(run).is_some()

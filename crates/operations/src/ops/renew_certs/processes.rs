@@ -1,13 +1,14 @@
 //! Parts of Kubernetes' control plane read their certificates when they start. Units of systemd are restarted, and static pods
 //! ended, which their kubelet starts again; which of them are older than their certificates shows without any record.
 
+use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::facts::control_plane::API_SERVER;
 use crate::facts::machine::{list_named_files, read_machine};
 use crate::steps::supervise;
+use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentState, MachineModel};
-use kopsrun_cluster::quote;
 use std::time::Duration;
 
 /// Times of files and processes are known to about a second.
@@ -44,15 +45,15 @@ pub(super) async fn find_stale_processes(
     let read = paths
         .iter()
         .filter(|path| is_read_by_control_plane(machine, path));
-    let files: Vec<String> = read.map(|path| quote(path)).collect();
-    if files.is_empty() {
-        return Ok(Vec::new());
-    }
-    let script = format!(
-        r#"for f in {}; do [ -e "$f" ] && echo "$(stat -c %Y "$f") $f"; done; exit 0"#,
-        files.join(" ")
-    );
-    let times = remote.script(&script).await?;
+    let times = read.map(async |path| {
+        Ok::<_, StepFailure>(
+            remote
+                .stat(path)
+                .await?
+                .map(|file| (*path, file.mtime as i64)),
+        )
+    });
+    let times = Vec::from_iter(try_join_all(times).await?.into_iter().flatten());
     let stale = machine.components.iter().filter(|one| {
         (one.process.as_ref())
             .is_some_and(|process| is_stale(|path| reads_file(one, path), process.started, &times))
@@ -60,24 +61,28 @@ pub(super) async fn find_stale_processes(
     Ok(stale.cloned().collect())
 }
 
-/// `started` is a second, and `times` a line for each file: the second of its last change, and its path.
-fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &str) -> bool {
-    let mut files = times.lines().filter_map(|line| line.split_once(' '));
-    files.any(|(changed, path)| {
-        reads(path)
-            && changed
-                .parse()
-                .is_ok_and(|at: i64| started <= at.saturating_add(BLUR))
-    })
+/// `started` is a second, and `times` has the second of each file's last change.
+fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &[(&str, i64)]) -> bool {
+    times
+        .iter()
+        .any(|(path, changed)| reads(path) && started <= changed.saturating_add(BLUR))
 }
 
 /// Have them start again, and with them what should run and doesn't. Returns without waiting until they serve.
-pub(super) async fn restart(remote: &RemoteHost, paths: &[&str]) -> Result<(), StepFailure> {
+pub(super) async fn restart(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    paths: &[&str],
+) -> Result<(), StepFailure> {
     // A process that starts now would look older than the files.
-    tokio::time::sleep(Duration::from_secs(BLUR.unsigned_abs() + 2)).await;
-    for component in find_stale_processes(remote, &read_machine(remote).await?, paths).await? {
-        remote.restart_component(&component).await?;
-    }
+    let pause = Duration::from_secs(BLUR.unsigned_abs() + 2);
+    cx.wait()
+        .uninterruptible()
+        .begin("the new files to be older than a restart")
+        .pause(pause, "")
+        .await?;
+    let stale = find_stale_processes(remote, &read_machine(remote).await?, paths).await?;
+    supervise::restart(cx, remote, &stale).await?;
     supervise::start_units(remote).await
 }
 
@@ -87,10 +92,13 @@ mod tests {
 
     #[test]
     fn processes_older_than_their_files_are_found() {
-        let text = "1100 /etc/kubernetes/ssl/apiserver.crt\n900 /etc/kubernetes/scheduler.conf\n";
+        let times = [
+            ("/etc/kubernetes/ssl/apiserver.crt", 1100),
+            ("/etc/kubernetes/scheduler.conf", 900),
+        ];
         let names = [API_SERVER, "kube-scheduler", "kube-controller-manager"];
         assert_eq!(
-            names.map(|name| is_stale(|path| reader(path) == Some(name), 1000, text)),
+            names.map(|name| is_stale(|path| reader(path) == Some(name), 1000, &times)),
             [true, false, false]
         );
     }

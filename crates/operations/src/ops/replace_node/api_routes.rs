@@ -59,7 +59,7 @@ pub(super) async fn build_steps(
         former: BTreeSet::new(),
     });
     let peers = match leaving {
-        Some(leaving) => keepalived_peers::step(&cx.site, leaving, comes).await,
+        Some(leaving) => keepalived_peers::step(cx, leaving, comes).await,
         None => None,
     };
     let part = move_endpoint::build_steps(cx, kube, (leaving, comes)).await?;

@@ -14,9 +14,9 @@ mod steps;
 pub use facts::RestoreOverrides;
 pub(crate) use plan::raised_revision;
 
-use crate::engine::intents::read_intent;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::GROUP;
+use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::run_identity::lock_machines;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
@@ -119,8 +119,11 @@ impl Operation for RestoreEtcdOptions {
     }
 
     fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
-            .with_intent_file(INTENT, &facts.context.intent);
+        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context)).with_intent(
+            INTENT,
+            None,
+            &facts.context.intent,
+        );
         Ok(OperationPlan::new(
             format!("Restore etcd from {}", self.set),
             part,
@@ -232,11 +235,7 @@ pub async fn commit(
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?;
     for aside in asides {
-        let remote = site.host(&aside.host).await?;
-        let args = serde_json::json!({ "path": aside.path, "state": "absent" });
-        remote
-            .run(remote.task("file", args), indexmap::IndexMap::new())
-            .await?;
+        site.host(&aside.host).await?.remove(&aside.path).await?;
     }
     Ok(())
 }

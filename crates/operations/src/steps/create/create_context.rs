@@ -1,9 +1,11 @@
 //! What all steps of a creation share.
 
+use super::STEP_FILE;
 use super::kubeadm_config::{KubeadmDocuments, NodeRegistration};
 use super::machine_state::{CreationMark, CreationState, DIR};
 use super::{ClusterSeed, SeedFile};
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::node::{self, api};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
@@ -13,6 +15,7 @@ use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, PORT};
+use serde_json::json;
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(500);
@@ -198,17 +201,42 @@ impl CreateContext {
         self.wait_until("the API server", look).await
     }
 
-    /// Only on a machine that has the mark, and never two at a time. The functions of `functions.sh` are there.
-    pub(super) async fn run_script(
+    pub(super) async fn run_tag(&self, node: &PlannedNode, tag: &str) -> Result<(), StepFailure> {
+        self.run_stage(node, tag, ("", "")).await
+    }
+
+    /// Notes on the machine of `kubeadm init` that a stage is done.
+    pub(super) async fn record_stage(&self, stage: &str, note: &str) -> Result<(), StepFailure> {
+        self.run_stage(self.init_node(), "record", (stage, note))
+            .await
+    }
+
+    pub(super) async fn run_stage(
         &self,
         node: &PlannedNode,
-        script: &str,
-    ) -> Result<String, StepFailure> {
-        let header = self.mark.script_header();
-        Ok(node
-            .remote
-            .script(&format!("{header}require_mark\n{script}"))
-            .await?)
+        tag: &str,
+        (stage, note): (&str, &str),
+    ) -> Result<(), StepFailure> {
+        let variables = vars([
+            (
+                "cluster_mark",
+                json!(serde_json::to_string(&self.mark).unwrap_or_default()),
+            ),
+            ("cluster_init_server", json!(self.init_server())),
+            ("cluster_endpoint", json!(self.endpoint_url())),
+            ("cluster_admin_server", json!(self.admin_server())),
+            (
+                "cluster_is_control_plane",
+                json!(node.registration.is_plane),
+            ),
+            ("cluster_is_restored", json!(self.has_seed())),
+            ("cluster_stage", json!(stage)),
+            ("cluster_stage_note", json!(note)),
+        ]);
+        self.cx
+            .step_file(STEP_FILE)
+            .run(node.host(), tag, variables)
+            .await
     }
 
     /// `look` says why not yet.

@@ -72,13 +72,15 @@ pub(super) async fn write_files(
     image: &str,
     addresses: &[String],
 ) -> Result<(), StepFailure> {
-    let script = format!("{FIND_OTHER_NGINX}; mkdir -p /etc/nginx {MANIFESTS}");
-    if !remote.script(&script).await?.is_empty() {
+    if !remote.script(FIND_OTHER_NGINX).await?.is_empty() {
         return Err(StepFailure::new(format!(
             "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",
             remote.name
         )));
     }
+    remote
+        .make_directories(&["/etc/nginx", MANIFESTS], "755")
+        .await?;
     for (path, text) in [
         (SETTINGS, format_settings(addresses)),
         (MANIFEST, format_manifest(image)),

@@ -1,18 +1,19 @@
 //! What a machine holds of any cluster, and how far its part in a creation has come.
 
 use crate::engine::StepFailure;
-use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_cluster::RemoteHost;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Has the mark, and a file for each stage that is done. Only root can enter it.
 pub(super) const DIR: &str = "/var/lib/kopsrun/create";
-/// Shell functions for all scripts of a creation.
-pub(super) const FUNCTIONS: &str = include_str!("functions.sh");
+/// Has the hash of the settings with which the machine was prepared. It outlives the mark.
+pub(super) const PREPARED: &str = "/var/lib/kopsrun/prepared";
+const FUNCTIONS: &str = include_str!("../../../../../roles/kubeadm_cluster/files/functions.sh");
 
 const READ: &str = r#"echo "id $(cat /etc/machine-id)"
 list_traces | sed 's/^/trace /'
-for f in mark checked joined uploaded network addons verified; do [ ! -e $dir/$f ] || echo "$f $(head -n 1 $dir/$f)"; done
+for f in mark checked joined uploaded network addons pending verified; do [ ! -e $dir/$f ] || echo "$f $(head -n 1 $dir/$f)"; done
 [ ! -e $prepared ] || echo "prepared $(head -n 1 $prepared)"
 ! has_kubelet_certificate || echo certified
 [ ! -e $kube/manifests/nginx-proxy.yml ] || echo balancer
@@ -25,14 +26,6 @@ pub(super) struct CreationMark {
     /// Its machine ID: hosts of two inventories may have the same name.
     pub(super) init_machine: String,
     pub(super) origin: Option<String>,
-}
-
-impl CreationMark {
-    /// The beginning of a script that changes a marked machine. It waits for the script of an earlier run that lives on there.
-    pub(super) fn script_header(&self) -> String {
-        let mark = serde_json::to_string(self).unwrap_or_default();
-        format!("set -e; mark={}\n{FUNCTIONS}\ntake_lock\n", quote(&mark))
-    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

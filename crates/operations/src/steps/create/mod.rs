@@ -27,6 +27,8 @@ use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 use std::sync::Arc;
 
+pub(crate) const STEP_FILE: &str = "create-cluster.yml";
+
 /// `kubeadm reset` leaves the pod network's configuration, interfaces and routes. New pods would get addresses of the old cluster.
 const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d && reboot";
 

@@ -1,8 +1,9 @@
 //! Machines get containerd and the Kubernetes packages: those of a new cluster, and those that join it later.
 
+use super::STEP_FILE;
 use super::create_context::finish_all;
 use super::local_balancer;
-use super::machine_state::{CreationMark, CreationState, FUNCTIONS};
+use super::machine_state::{CreationMark, CreationState, PREPARED};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
@@ -18,7 +19,6 @@ use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-const STEP_FILE: &str = "create-cluster.yml";
 const TAG: &str = "prepare";
 /// Variables that the role reads by itself. A machine is prepared again when one changes.
 const SETTINGS: [&str; 4] = [
@@ -178,7 +178,17 @@ impl MachinePreparation {
             local_balancer::write_files(&remote, image, &addresses).await?;
         }
         let hash = self.hash_settings(host)?;
-        let script = format!("{FUNCTIONS}\nmkdir -p ${{prepared%/*}} && echo {hash} >$prepared");
-        Ok(remote.script(&script).await.map(drop)?)
+        remote
+            .make_directories(&["/var/lib/kopsrun"], "755")
+            .await?;
+        remote
+            .write(
+                PREPARED,
+                format!("{hash}\n").as_bytes(),
+                ["0644", "root", "root"],
+                false,
+            )
+            .await?;
+        Ok(())
     }
 }

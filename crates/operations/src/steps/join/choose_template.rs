@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::facts::host::read_architecture;
 use crate::facts::node;
 use crate::facts::template::compare_nodes::{self, NodeSoftware, TemplateChoice};
 use crate::facts::template::diff;
@@ -145,7 +146,7 @@ async fn copied_architecture(
     let asked = hosts
         .iter()
         .filter(gets_copies)
-        .map(|host| async move { site.host(host).await.ok()?.script("uname -m").await.ok() });
+        .map(|host| async move { read_architecture(&site.host(host).await.ok()?).await.ok() });
     let mut all: BTreeSet<String> = join_all(asked).await.into_iter().flatten().collect();
     match all.len() {
         0 | 1 => Ok(all.pop_first()),

@@ -2,7 +2,6 @@
 
 use super::machine_plan::MachinePlan;
 use crate::engine::groups;
-use crate::engine::intents;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::node;
@@ -104,9 +103,14 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         part: &str,
-        told: [(&str, Json); N],
+        variables: [(&str, Json); N],
     ) -> Result<(), StepFailure> {
-        self.parts().run(&new_node.host, part, vars(told)).await
+        let file = match part {
+            "prepare" | "join" | "start" => self.parts(),
+            // A provisioner of the operator's has no other tags.
+            _ => self.cx.step_file(STEP_FILE),
+        };
+        file.run(&new_node.host, part, vars(variables)).await
     }
 
     /// The node of its name, if that is on this very machine.
@@ -121,15 +125,8 @@ impl JoinContext {
     }
 
     pub(super) async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
-        let mark = maintenance_cordon::mark(&self.cx.run);
+        let mark = maintenance_cordon::join_mark(&self.cx.run);
         maintenance_cordon::cordon_for_run(&self.kube, name, &mark).await
-    }
-
-    /// A run that makes nodes keeps pods off it, since it appeared: it has never been in service.
-    pub(super) fn is_being_made(&self, node: &Node) -> bool {
-        let run = maintenance_cordon::holder(node)
-            .and_then(|run| kopsrun_journal::summary(&self.cx.site.runs, &run));
-        run.is_some_and(|run| intents::NODE_JOINS.contains(&run.meta.command.as_str()))
     }
 
     /// The way into the cluster that the peer's kubelet has.

@@ -3,6 +3,7 @@
 use super::join_context::NewNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::host::read_hostname;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
 use crate::facts::node::rewrite_settings::is_of_other_family;
@@ -11,8 +12,6 @@ use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::Node;
 use std::net::IpAddr;
-
-const HOSTNAME: &str = "uname -n | tr A-Z a-z";
 
 /// By the rule that holds for `peer`.
 pub(super) async fn of_new_machine(
@@ -54,7 +53,7 @@ pub(super) async fn of_new_machine(
     let name = match node::find(site, all, host) {
         Some(node) => node::name(node).to_owned(),
         None if peer.who.name != peer.remote.name
-            && peer.remote.script(HOSTNAME).await? == peer.who.name =>
+            && read_hostname(&peer.remote).await? == peer.who.name =>
         {
             hostname(site, machine, all).await?
         }
@@ -110,10 +109,8 @@ pub(super) async fn check_hostname(
     if files.any(|file| overrides(&String::from_utf8_lossy(file.bytes.expose()))) {
         return Ok(());
     }
-    let (own, of_peer) = tokio::try_join!(
-        new_node.remote.script(HOSTNAME),
-        peer.remote.script(HOSTNAME)
-    )?;
+    let (own, of_peer) =
+        tokio::try_join!(read_hostname(&new_node.remote), read_hostname(&peer.remote))?;
     let name = &new_node.who.name;
     if of_peer == peer.who.name && own != *name {
         Err(StepFailure::new(format!(
@@ -131,7 +128,7 @@ async fn hostname(
     machine: &RemoteHost,
     all: &[Node],
 ) -> Result<String, StepFailure> {
-    let name = machine.script(HOSTNAME).await?;
+    let name = read_hostname(machine).await?;
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name
             .chars()

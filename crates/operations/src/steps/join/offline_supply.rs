@@ -6,16 +6,10 @@ use crate::facts::node;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::steps::probe_pod;
 use crate::tools::bundle::image_name::ImageName;
-use crate::tools::bundle::image_store::LOCAL_FLAG;
 use crate::tools::bundle::peer_images::PeerImages;
 use kopsrun_journal::EventSink;
+use serde_json::json;
 use std::collections::BTreeSet;
-
-/// crictl pulls as the kubelet would. ctr knows the mirrors, and gets the runtime's proxy.
-const PULL_WITH_CONTAINERD: &str = r#"ctr -n k8s.io images list -q | grep -qxF $image || timeout 120 crictl pull $image || {
-  for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do export "$pair"; done
-  timeout 120 ctr -n k8s.io images pull $(local_flag pull) --hosts-dir /etc/containerd/certs.d $image
-}"#;
 
 impl JoinContext {
     /// What the bundle can't give is copied from the template afterwards.
@@ -24,7 +18,9 @@ impl JoinContext {
             return Ok(());
         };
         let mut names = Vec::new();
-        let runtime = new_node.remote.script("systemctl cat containerd.service");
+        let runtime = new_node
+            .remote
+            .command(&["systemctl", "cat", "containerd.service"]);
         let is_copied = self.peer.system.programs.iter().any(|one| {
             one.path.ends_with("/containerd") && self.peer.system.owner(&one.path).is_none()
         });
@@ -43,7 +39,10 @@ impl JoinContext {
         }
         if !names.is_empty() {
             bundle.copy_packages().await?;
-            bundle.install_packages(&names).await?;
+            let installer = bundle.installer();
+            let command = json!([&["sh", &installer][..], &names].concat());
+            self.run_part(new_node, "bundle", [("node_bundle_command", command)])
+                .await?;
         }
         Ok(())
     }
@@ -70,24 +69,22 @@ impl JoinContext {
                 "{host}: the runtime's settings have no valid sandbox image"
             ))
         })?;
-        let pull = match self.peer.runtime {
+        let runtime = match self.peer.runtime {
             Some(ContainerRuntime::Containerd) => {
                 self.import_images(new_node, &sandbox).await?;
-                PULL_WITH_CONTAINERD
+                "containerd"
             }
-            Some(ContainerRuntime::Docker) => {
-                "docker image inspect $image || timeout 120 docker pull $image"
-            }
-            _ => "! command -v crictl || crictl inspecti $image || timeout 120 crictl pull $image",
+            Some(ContainerRuntime::Docker) => "docker",
+            _ => "other",
         };
-        let script = format!(
-            "image={sandbox}; {LOCAL_FLAG}\nsaid=$({{ {pull}; }} 2>&1) || echo \"failed: $(echo \"$said\" | tail -n 1 | cut -c -300)\""
-        );
-        match new_node.remote.script(&script).await?.as_str() {
-            "" => Ok(()),
-            why => Err(StepFailure::new(format!("{host} lacks the sandbox image {sandbox}, and the pull {why}"))
-                .hint("let the machine reach the registry, or import the image there; then run this command again")),
-        }
+        let variables = [
+            ("node_runtime", json!(runtime)),
+            ("node_sandbox_image", json!(sandbox.to_string())),
+        ];
+        self.run_part(new_node, "sandbox-image", variables).await.map_err(|why| {
+            StepFailure::new(format!("{host} lacks the sandbox image {sandbox}, and the pull failed: {why}"))
+                .hint("let the machine reach the registry, or import the image there; then run this command again")
+        })
     }
 
     async fn import_images(

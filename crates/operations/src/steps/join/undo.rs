@@ -3,6 +3,7 @@
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::facts::template::template_node::PLANE;
+use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::{drain, leave};
 
 impl JoinContext {
@@ -34,7 +35,7 @@ impl JoinContext {
         let (host, name) = (&new_node.host, &new_node.who.name);
         let node = self.node_of(new_node).await?;
         if let Some(node) = &node {
-            if !self.is_being_made(node) {
+            if !is_joining(node) {
                 return Ok(format!(
                     "{name} was already in service and stays in the cluster"
                 ));

@@ -18,9 +18,10 @@ use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::api_route::former_address;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::events;
+use crate::facts::host::read_machine_id;
 use crate::facts::kubelet;
 use crate::facts::machine::{check_node_layout, refuse_obstacles};
-use crate::facts::node::{self, MACHINE_ID, api};
+use crate::facts::node::{self, api};
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::steps::drain::{self, capacity};
 use crate::steps::maintenance_cordon;
@@ -206,7 +207,7 @@ pub(crate) async fn build_steps(
     let mut part = PlanPart::from_notes(plan.notes).ends_with(hook(HookMoment::Before)?);
     let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&removal.host), None);
     if leaves {
-        peers = keepalived_peers::step(&cx.site, leaving, None).await;
+        peers = keepalived_peers::step(cx, leaving, None).await;
         part = part.followed_by(move_endpoint::build_steps(cx, kube, (Some(leaving), None)).await?);
     }
     let part = part
@@ -374,9 +375,9 @@ async fn is_no_other(
         ))
         .hint("remove it from this inventory"));
     }
-    let id = machine.script(MACHINE_ID).await?;
+    let id = read_machine_id(machine).await?;
     let is_it = |node: &&Node| {
-        machine_id(node) == Some(id.trim()) && node::host(site, nodes, node::name(node)).is_none()
+        machine_id(node) == Some(&id) && node::host(site, nodes, node::name(node)).is_none()
     };
     let Some(node) = nodes.iter().find(is_it) else {
         return Ok(());

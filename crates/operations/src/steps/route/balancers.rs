@@ -1,7 +1,9 @@
 //! The local balancers by which nodes reach the API servers (kubespray's nginx or haproxy): they follow the control plane. Otherwise
 //! each control plane that moves takes a way from all workers, until none is left.
 
+use super::STEP_FILE;
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
 use crate::facts::api_route::KINDS;
@@ -11,12 +13,12 @@ use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::{ProcessSelector, ProcessSignal};
-use kopsrun_cluster::quote;
 use kopsrun_journal::EventSink;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// <https://github.com/kubernetes-sigs/kubespray/tree/master/roles/kubernetes/node/templates/loadbalancer>
 const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
@@ -287,41 +289,55 @@ impl UpdateBalancers {
         }
         // One after the other: a mistake costs one node its way, and the others keep theirs.
         for outdated in behind {
-            outdated.update().await?;
+            outdated.update(&self.cx).await?;
         }
         Ok(())
     }
 }
 
 impl OutdatedFile {
-    async fn update(&self) -> Result<(), StepFailure> {
+    async fn update(&self, cx: &RunContext) -> Result<(), StepFailure> {
         let worked = self.route.answers().await;
-        self.put(self.text.as_bytes()).await?;
-        let begin = Instant::now();
-        while worked && !self.route.answers().await {
-            if begin.elapsed() > ANSWERS {
-                self.put(self.file.bytes.expose()).await?;
-                return Err(StepFailure::new(format!(
-                    "{}: the kubelet can't reach an API server with the new {}, so the old file was restored",
-                    self.route.remote.name, self.path
-                ))
-                .hint("check the load balancer's log"));
-            }
-            tokio::time::sleep(PAUSE).await;
+        self.put(cx, self.text.as_bytes()).await?;
+        let host = &self.route.remote.name;
+        let look = async || {
+            Ok((!worked || self.route.answers().await)
+                .then_some(())
+                .ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "{host}: the kubelet can't reach an API server with the new {}, so the old file was restored",
+                self.path
+            ))
+            .hint("check the load balancer's log")
+        };
+        let what = format!("the load balancer on {host}");
+        let answered = cx
+            .wait()
+            .uninterruptible()
+            .until(&what, (PAUSE, ANSWERS), look, late)
+            .await;
+        if answered.is_err() {
+            self.put(cx, self.file.bytes.expose()).await?;
         }
-        Ok(())
+        answered
     }
 
     /// New settings, which the balancer reads at once.
-    async fn put(&self, text: &[u8]) -> Result<(), StepFailure> {
+    async fn put(&self, cx: &RunContext, text: &[u8]) -> Result<(), StepFailure> {
         let (remote, new) = (&self.route.remote, pending_path(&self.path));
         let [mode, owner, group] = &self.file.rights();
         remote
             .write(&new, text, [mode, owner, group], false)
             .await?;
-        // It stays the same file, because a pod may have it and not its directory.
-        let (file, new) = (quote(&self.path), quote(&new));
-        remote.script(&format!("cat {new} >{file}")).await?;
+        let files = vars([
+            ("route_balancer_file", json!(self.path)),
+            ("route_balancer_new_file", json!(new)),
+        ]);
+        cx.step_file(STEP_FILE)
+            .run(&remote.name, "balancer", files)
+            .await?;
         // On this signal to their first process both read their settings, and keep their connections.
         let (program, mounted_at, signal) = if self.path == FILES[0] {
             ("nginx", FILES[0], ProcessSignal::Hup)
@@ -338,7 +354,7 @@ impl OutdatedFile {
             mounted_at: mounted_at.to_owned(),
         };
         remote.select_processes(reader, Some(signal)).await?;
-        Ok(remote.script(&format!("rm {new}")).await.map(drop)?)
+        Ok(remote.remove(&new).await?)
     }
 }
 

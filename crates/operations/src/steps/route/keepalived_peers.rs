@@ -2,8 +2,10 @@
 //!
 //! It comes last, when the node has left for good: a keepalived that hears no peer takes the virtual address, beside its holder.
 
-use crate::engine::cluster_site::ClusterSite;
+use super::STEP_FILE;
+use crate::engine::RunContext;
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
 use crate::facts::api_route::endpoint_change::LeavingPlane;
@@ -19,7 +21,7 @@ const FILE: &str = "/etc/keepalived/keepalived.conf";
 const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
 
 struct PeerChange {
-    site: ClusterSite,
+    cx: RunContext,
     /// Its own settings stay as they are.
     leaving: String,
     /// The machine of that name is the one that leaves, not its successor.
@@ -30,12 +32,13 @@ struct PeerChange {
 
 /// None: no node names the one that leaves.
 pub(crate) async fn step(
-    site: &ClusterSite,
+    cx: &RunContext,
     leaving: LeavingPlane<'_>,
     coming: Option<&str>,
 ) -> Option<SharedStep> {
+    let site = &cx.site;
     let change = PeerChange {
-        site: site.clone(),
+        cx: cx.clone(),
         leaving: leaving.host.to_owned(),
         is_old_machine: leaving.former.is_empty(),
         old: leaving.names(site),
@@ -57,19 +60,20 @@ async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(change: &PeerChange) -> Result<(), StepFailure> {
-    if change.is_old_machine
-        && let Ok(remote) = change.site.host(&change.leaving).await
-    {
-        remote.script(super::virtual_address::STOP).await?;
+    if change.is_old_machine && change.cx.site.host(&change.leaving).await.is_ok() {
+        super::virtual_address::stop(&change.cx, &change.leaving).await?;
     }
     for (remote, file, text) in change.outdated_files().await {
         let [mode, owner, group] = &file.rights();
-        remote.script(&format!(": >{RELOAD_DUE}")).await?;
+        remote
+            .write(RELOAD_DUE, b"", ["0644", "0", "0"], false)
+            .await?;
         remote
             .write(FILE, text.as_bytes(), [mode, owner, group], false)
             .await?;
-        let reload = format!("systemctl try-reload-or-restart keepalived && rm {RELOAD_DUE}");
-        remote.script(&reload).await?;
+        let step_file = change.cx.step_file(STEP_FILE);
+        step_file.run(&remote.name, "keepalived", vars([])).await?;
+        remote.remove(RELOAD_DUE).await?;
     }
     Ok(())
 }
@@ -77,10 +81,10 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
 impl PeerChange {
     /// With the text that each should have.
     async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
-        let mut hosts = groups::control_plane_hosts(&self.site);
+        let mut hosts = groups::control_plane_hosts(&self.cx.site);
         hosts.retain(|host| *host != self.leaving);
         let look = hosts.iter().map(|host| async move {
-            let remote = self.site.host(host).await.ok()?;
+            let remote = self.cx.site.host(host).await.ok()?;
             let mut files = host_files::files(&remote, &[FILE, RELOAD_DUE]).await.ok()?;
             let file = files.remove(FILE)?;
             let before = str::from_utf8(file.bytes.expose()).ok()?;

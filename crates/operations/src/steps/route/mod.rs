@@ -4,3 +4,5 @@ pub(crate) mod balancers;
 pub(crate) mod keepalived_peers;
 pub(crate) mod move_endpoint;
 pub(crate) mod virtual_address;
+
+const STEP_FILE: &str = "api-route.yml";

@@ -1,20 +1,24 @@
 //! Before a control-plane node leaves, whatever names its address gets that of one that stays: kubeconfigs on all nodes, and the
 //! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
 
+use super::STEP_FILE;
 use super::virtual_address;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{PlanPart, RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
 use crate::facts::api_route::{
-    CHANGED_KUBECONFIGS, NodeRoute, begin_script, cluster_endpoint, is_ready, read_all,
+    CHANGED_KUBECONFIGS, NodeRoute, cluster_endpoint, is_ready, list_kubeconfigs, read_all,
 };
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self, api};
 use crate::facts::urls::{host_and_port, url_host};
+use crate::steps::supervise;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
-use kopsrun_cluster::quote;
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,13 +32,6 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
 const RESTART_DUE: &str = "kopsrun.io/restart-due";
 /// Pause and limit for a restarted kubelet to renew its lease.
 const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
-
-/// Replaces the server `$old` (a pattern) by `$new`, and prints the files. Each is noted first, so that a later run restarts its reader
-/// if this one is killed.
-const REWRITE: &str = r#"set -e; line="^( *server: *[\"']?https://)($old):"
-for f in /root/.kube/config "$@"; do grep -qsE "$line" "$f" || continue
-  echo "$f" >>$due; sed -i --follow-symlinks -E "s#$line#\1$new:#" "$f"; sync "$f"; done
-[ ! -e $due ] || cat $due"#;
 
 /// A kubeconfig that only a configuration file names is known by its usual name, such as `scheduler.conf`.
 fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
@@ -277,31 +274,35 @@ impl EndpointMove {
             .map(|host| url_host(host).replace('[', r"\[").replace('.', r"\."))
             .collect();
         let machine = read_machine(remote).await?;
-        let script = format!(
-            "{}old={}; new={}; {REWRITE}",
-            begin_script(&machine),
-            quote(&old.join("|")),
-            quote(&url_host(new))
+        let variables = vars([
+            ("route_kubeconfigs", json!(list_kubeconfigs(&machine))),
+            ("route_old_servers", json!(old.join("|"))),
+            ("route_new_server", json!(url_host(new))),
+            ("route_changed_list", json!(CHANGED_KUBECONFIGS)),
+        ]);
+        self.cx
+            .step_file(STEP_FILE)
+            .run(&remote.name, "kubeconfigs", variables)
+            .await?;
+        let changed = host_files::files(remote, &[CHANGED_KUBECONFIGS]).await?;
+        let changed = String::from_iter(
+            changed
+                .values()
+                .map(|file| String::from_utf8_lossy(file.bytes.expose())),
         );
-        let changed = remote.script(&script).await?;
         let is_changed = |path: &str| changed.lines().any(|line| line == path);
         let kubelet = machine
             .kubelet_unit()
             .filter(|unit| unit.is_active && is_changed(&route.kubeconfig));
-        if let Some(unit) = kubelet {
-            remote.control_unit("restart", &unit.name).await?;
-        }
-        for one in &machine.components {
-            if one.kind != ComponentKind::Kubelet
-                && one.is_active
-                && changed.lines().any(|path| reads_kubeconfig(one, path))
-            {
-                remote.restart_component(one).await?;
+        let mut readers = machine.components.clone();
+        readers.retain(|one| match one.kind {
+            ComponentKind::Kubelet => {
+                kubelet.is_some_and(|unit| one.supervisor.unit() == Some(&unit.name))
             }
-        }
-        remote
-            .script(&format!("rm -f {CHANGED_KUBECONFIGS}"))
-            .await?;
+            _ => one.is_active && changed.lines().any(|path| reads_kubeconfig(one, path)),
+        });
+        supervise::restart(&self.cx, remote, &readers).await?;
+        remote.remove(CHANGED_KUBECONFIGS).await?;
         if let Some(node) = kubelet.and(node) {
             let before = self.kube.heartbeat(node).await?;
             let look = async || {

@@ -1,43 +1,25 @@
 //! keepalived or kube-vip on a node that leaves: another node has to carry the virtual address first, and this one must never take
 //! it again.
 
+use super::STEP_FILE;
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route::NodeRoute;
+use crate::facts::host::list_addresses;
 use constcat::concat;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::KUBE_DIR;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// kube-vip's manifest lies one folder higher while it is stopped.
-const FIND: &str = concat!(
-    "kube_dir=",
+/// Prints `runs` where keepalived or kube-vip may hold the address, `stopped` where one is only set up.
+const READ: &str = concat!(
+    "cd ",
     KUBE_DIR,
-    "\n",
-    "ls /etc/keepalived/keepalived.conf $kube_dir/manifests/kube-vip.y*ml $kube_dir/kube-vip.y*ml.stopped 2>/dev/null; exit 0"
-);
-const RUNS: &str = concat!(
-    "kube_dir=",
-    KUBE_DIR,
-    "\n",
-    "ls $kube_dir/manifests/kube-vip.y*ml 2>/dev/null; ! systemctl is-active -q keepalived || echo keepalived; exit 0"
-);
-pub(crate) const STOP: &str = concat!(
-    "kube_dir=",
-    KUBE_DIR,
-    "\n",
-    r#"set -e; cd $kube_dir
-! systemctl is-active -q keepalived || { : >keepalived.stopped; systemctl disable -q --now keepalived; }
-for f in manifests/kube-vip.y*ml; do [ ! -e "$f" ] || mv -T "$f" "${f#*/}.stopped"; done"#
-);
-const START: &str = concat!(
-    "kube_dir=",
-    KUBE_DIR,
-    "\n",
-    r#"set -e; cd $kube_dir
-[ ! -e keepalived.stopped ] || { systemctl enable -q --now keepalived; rm keepalived.stopped; }
-for f in kube-vip.y*ml.stopped; do [ ! -e "$f" ] || mv -T "$f" "manifests/${f%.stopped}"; done"#
+    r#" || exit 0
+if systemctl is-active -q keepalived || ls manifests/kube-vip.y*ml >/dev/null 2>&1; then echo runs
+elif [ -e /etc/keepalived/keepalived.conf ] || ls kube-vip.y*ml.stopped >/dev/null 2>&1; then echo stopped; fi"#
 );
 /// Pause and limit. kube-vip's lease lasts 15 s, VRRP takes 4.
 const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -62,7 +44,7 @@ pub(crate) async fn step(
     let Ok(remote) = cx.site.host(leaving).await else {
         return Ok(None);
     };
-    if remote.script(FIND).await?.is_empty() {
+    if remote.script(READ).await?.is_empty() {
         return Ok(None);
     }
     let handover = AddressHandOver {
@@ -78,13 +60,9 @@ pub(crate) async fn step(
 }
 
 async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
-    let own = handover.leaving.script("ip -o addr").await?;
+    let own = list_addresses(&handover.leaving).await?;
     for route in &handover.clients {
-        if let Some(address) = route
-            .targets
-            .iter()
-            .find(|address| own.contains(&format!(" {address}/")))
-        {
+        if let Some(address) = route.targets.iter().find(|address| own.contains(address)) {
             return Ok(Err(format!("it still has {address}")));
         }
         if !route.answers().await {
@@ -99,15 +77,21 @@ async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, Step
 
 async fn check(handover: &AddressHandOver) -> Result<StepCheck, StepFailure> {
     let is_done =
-        handover.leaving.script(RUNS).await?.is_empty() && is_moved(handover).await?.is_ok();
+        handover.leaving.script(READ).await? != "runs" && is_moved(handover).await?.is_ok();
     Ok(StepCheck::done_if(
         is_done,
         "another node has the virtual IP",
     ))
 }
 
+pub(super) async fn stop(cx: &RunContext, host: &str) -> Result<(), StepFailure> {
+    cx.step_file(STEP_FILE)
+        .run(host, "stop-vip", vars([]))
+        .await
+}
+
 async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
-    handover.leaving.script(STOP).await?;
+    stop(&handover.cx, &handover.leaving.name).await?;
     let late = |why| {
         StepFailure::new(format!(
             "no node took over the virtual IP from {}: {why}",
@@ -129,7 +113,10 @@ async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
 }
 
 async fn undo(handover: &AddressHandOver) -> Result<String, StepFailure> {
-    handover.leaving.script(START).await?;
+    let step_file = handover.cx.step_file(STEP_FILE);
+    step_file
+        .run(&handover.leaving.name, "start-vip", vars([]))
+        .await?;
     Ok(format!(
         "{} can hold the virtual IP again",
         handover.leaving.name

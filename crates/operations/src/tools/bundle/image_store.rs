@@ -4,14 +4,13 @@ use super::image_name::ImageName;
 use crate::engine::StepFailure;
 use crate::facts::copy_binary;
 use kopsrun_cluster::RemoteHost;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// From containerd 2 on, `ctr` ignores some options unless it has `--local`. Before 1.7 it doesn't know that flag.
 pub(crate) const LOCAL_FLAG: &str =
     r#"local_flag() { ! ctr images "$1" --help | grep -q -e '^ *--local' || echo --local; }"#;
-/// Not /tmp, which may be in memory.
-const TRANSFER: &str = "/var/lib/kopsrun/images";
 
 #[derive(Clone, Copy)]
 pub(super) struct NodeImageStore<'a> {
@@ -23,7 +22,10 @@ pub(super) struct NodeImageStore<'a> {
 impl NodeImageStore<'_> {
     /// With their digests.
     pub(super) async fn list_images(self) -> Result<BTreeMap<ImageName, String>, StepFailure> {
-        let table = self.remote.script("ctr -n k8s.io images list").await?;
+        let table = self
+            .remote
+            .command(&["ctr", "-n", "k8s.io", "images", "list"])
+            .await?;
         let rows = table.lines().skip(1).filter_map(|row| {
             let mut columns = row.split_whitespace();
             let name = ImageName::parse(columns.next()?)?;
@@ -32,11 +34,13 @@ impl NodeImageStore<'_> {
         Ok(rows.collect())
     }
 
-    pub(super) async fn import_archive(self, archive: &Path) -> Result<(), StepFailure> {
-        let file = self.make_transfer_file().await?;
-        self.remote.send(&file, archive, "0600").await?;
-        let imported = self.run_ctr("import", &file).await;
-        self.remove_file(&file).await.and(imported)
+    pub(super) async fn import_archive(
+        self,
+        image: &ImageName,
+        archive: &Path,
+    ) -> Result<(), StepFailure> {
+        let (what, import) = (format!("Import {image}"), self.build_command("import", "-"));
+        Ok(self.remote.pipe_from(&what, archive, &import).await?)
     }
 
     pub(super) async fn export_image(
@@ -44,33 +48,27 @@ impl NodeImageStore<'_> {
         image: &ImageName,
         to: &Path,
     ) -> Result<(), StepFailure> {
-        let file = self.make_transfer_file().await?;
-        let exported = async {
-            self.run_ctr("export", &format!("{file} {image}")).await?;
-            copy_binary::download_binary(self.remote, &file, to).await
-        };
-        let exported = exported.await;
-        self.remove_file(&file).await.and(exported)
+        let export = self.build_command("export", &format!("- {image}"));
+        let task = self
+            .remote
+            .task("_pipe", json!({ "script": export, "receives": false }));
+        copy_binary::download(self.remote, task, to).await
     }
 
     /// The node can reach the image's registry or one of its mirrors. Only the manifest is fetched, and nothing is stored.
     pub(super) async fn can_pull(self, image: &ImageName) -> bool {
-        let script = format!(
-            "timeout 15 ctr content fetch-object --hosts-dir /etc/containerd/certs.d {image} >/dev/null"
-        );
-        self.remote.script(&script).await.is_ok()
-    }
-
-    /// Always the same name, so that a run that was killed leaves at most one file.
-    async fn make_transfer_file(self) -> Result<String, StepFailure> {
-        let script = format!("mkdir -p -m 700 {TRANSFER}");
-        self.remote.script(&script).await?;
-        Ok(format!("{TRANSFER}/image.tar"))
-    }
-
-    async fn remove_file(self, file: &str) -> Result<(), StepFailure> {
-        self.remote.script(&format!("rm -f {file}")).await?;
-        Ok(())
+        let image = image.to_string();
+        let fetch = [
+            "timeout",
+            "15",
+            "ctr",
+            "content",
+            "fetch-object",
+            "--hosts-dir",
+            "/etc/containerd/certs.d",
+            &image,
+        ];
+        self.remote.command(&fetch).await.is_ok()
     }
 
     /// In one stream. The source can make `target` store anything.
@@ -87,15 +85,8 @@ impl NodeImageStore<'_> {
         );
         Ok(self
             .remote
-            .pipe_to(&export, target.remote, &import, count)
+            .pipe_to(&names, &export, target.remote, &import, count)
             .await?)
-    }
-
-    async fn run_ctr(self, verb: &str, arguments: &str) -> Result<(), StepFailure> {
-        self.remote
-            .script(&self.build_command(verb, arguments))
-            .await?;
-        Ok(())
     }
 
     /// Without the platform, `ctr` on amd64 also wants the layers for 386.

@@ -63,7 +63,7 @@ impl PeerImages<'_> {
                     return Ok(peer.remote.name.as_str());
                 }
                 let (peer, file) = self.fetch_image(&peers, image).await?;
-                store.import_archive(&file).await?;
+                store.import_archive(image, &file).await?;
                 Ok::<_, StepFailure>(peer)
             };
             let (level, outcome) = match copied.await {

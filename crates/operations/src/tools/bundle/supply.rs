@@ -9,7 +9,7 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::copy_binary;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -124,9 +124,8 @@ impl HostBundle {
     /// Installs nothing. The script comes last, so a directory that has it is complete.
     pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
         let (remote, dir, manifest) = (&self.remote, self.directory(), &self.archive.manifest);
-        remote
-            .script(&format!("mkdir -p {dir} && rm -f {dir}/install"))
-            .await?;
+        remote.make_directories(&[&dir], "755").await?;
+        remote.remove(&format!("{dir}/install")).await?;
         let dir = &dir;
         let packages = manifest.files.iter().filter(|file| file.image.is_none());
         let sent = packages.map(|file| async move {
@@ -150,12 +149,9 @@ impl HostBundle {
         Ok(())
     }
 
-    /// After [`Self::copy_packages`].
-    pub(crate) async fn install_packages(&self, names: &[&str]) -> Result<(), StepFailure> {
-        let names: Vec<String> = names.iter().map(|name| quote(name)).collect();
-        let script = format!("sh {}/install {}", self.directory(), names.join(" "));
-        self.remote.script(&script).await?;
-        Ok(())
+    /// The script that installs packages by name, once [`Self::copy_packages`] has brought it.
+    pub(crate) fn installer(&self) -> String {
+        format!("{}/install", self.directory())
     }
 
     /// Those that the host lacks. containerd must be running.
@@ -171,7 +167,7 @@ impl HostBundle {
                 && (self.is_plane || !image.is_of_control_plane())
             {
                 store
-                    .import_archive(&self.unpacked.entry(&file.name))
+                    .import_archive(image, &self.unpacked.entry(&file.name))
                     .await?;
             }
         }

@@ -2,25 +2,21 @@
 
 use super::{ETCD_DATA, RebuildContext};
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{StepCheck, StepFailure};
+use crate::facts::host::list_matching;
 use crate::ops::restore_etcd::raised_revision;
+use crate::steps::create;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::programs::find_programs_script;
-use kopsrun_cluster::quote;
+use serde_json::json;
 
 /// The snapshot, the data made of it, and etcd's log.
 const ROOM: (u64, u64) = (2, 256 << 20);
 
-/// The machine was empty, and no kubelet has run there: it has only the images that this rebuild has brought.
-const LIST_IMAGES: &str = "ctr -n k8s.io images list -q";
-
-/// The data appears whole or not at all, and `mv -T` replaces none that is there.
-const RESTORE: &str = r#"set -e; umask 077; cd "$staging"; export ETCDCTL_API=3
-r=$found/etcdutl; [ -x $r ] || r=$found/etcdctl
-$r snapshot restore --help 2>&1 | grep -q bump-revision || bump=
-$r snapshot restore snapshot.db --data-dir data --name "$name" --initial-cluster "$name=$url" \
-  --initial-advertise-peer-urls "$url" --initial-cluster-token "$token" $bump >log 2>&1 || { tail -n 3 log >&2; exit 1; }
-sync -f .; mv -T data/member ../member; sync -f .; cd ..; rm -rf "$staging"; echo restored"#;
+/// Matches the directories in which runs restore.
+const STAGING: &str = "restoring-*";
 
 pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
     StepDefinition::new("restore-snapshot", check, run)
@@ -30,19 +26,23 @@ pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
 
 /// The machine was empty when it got the mark of this rebuild, so data on it is from this set.
 async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
-    let script = format!("cd {ETCD_DATA} && [ -s member/snap/db ] && ls; exit 0");
-    let listing = rebuild_context
+    let remote = rebuild_context
         .cx
         .site
         .host(&rebuild_context.init_host)
-        .await?
-        .script(&script)
         .await?;
+    let is_done =
+        has_data(&remote).await? && list_matching(&remote, ETCD_DATA, STAGING).await?.is_empty();
     let summary = &rebuild_context.contents.snapshot_manifest.summary;
     Ok(StepCheck::done_if(
-        !listing.is_empty() && !listing.contains("restoring-"),
+        is_done,
         format!("{} keys of revision {}", summary.keys, summary.revision),
     ))
+}
+
+async fn has_data(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let database = remote.stat(&format!("{ETCD_DATA}/member/snap/db")).await?;
+    Ok(database.is_some_and(|file| file.size > 0))
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
@@ -53,14 +53,25 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let remote = rebuild_context.cx.site.host(host).await?;
     // Its own for each run: the restore of a killed one may still be writing.
     let staging = format!("{ETCD_DATA}/restoring-{}", rebuild_context.cx.run.id());
-    let prepare = format!(
-        "set -e; install -d -m 700 {ETCD_DATA}; cd {ETCD_DATA}; rm -rf restoring-*; [ ! -e member ] || exit 0
-         install -d -m 700 {}; df -Pk . | awk 'NR == 2 {{ print $4 }}'",
-        quote(&staging)
-    );
-    let Ok(free) = remote.script(&prepare).await?.trim().parse::<u64>() else {
+    for leftover in list_matching(&remote, ETCD_DATA, STAGING).await? {
+        remote.remove(&leftover).await?;
+    }
+    if remote.stat(&format!("{ETCD_DATA}/member")).await?.is_some() {
         return Ok(());
-    };
+    }
+    remote
+        .make_directories(&[ETCD_DATA, &staging], "700")
+        .await?;
+    let table = remote.command(&["df", "-Pk", ETCD_DATA]).await?;
+    let free = table
+        .lines()
+        .nth(1)
+        .and_then(|row| row.split_whitespace().nth(3)?.parse::<u64>().ok());
+    let free = free.ok_or_else(|| {
+        StepFailure::new(format!(
+            "{host}: the free space in {ETCD_DATA} can't be read"
+        ))
+    })?;
     let needed = snapshot.size.saturating_mul(ROOM.0).saturating_add(ROOM.1);
     if free < needed >> 10 {
         return Err(StepFailure::new(format!(
@@ -76,18 +87,38 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let revision = snapshot.summary.revision;
     let bump = raised_revision(revision, jiff::Timestamp::now().as_second()) - revision;
     let version = EtcdVersion::parse(&snapshot.etcd_version).unwrap_or_default();
-    let images = remote.script(LIST_IMAGES).await?;
+    // The machine was empty, and no kubelet has run there: it has only the images that this rebuild has brought.
+    let images = remote
+        .command(&["ctr", "-n", "k8s.io", "images", "list", "-q"])
+        .await?;
     let image = images.lines().find(|image| image.contains("/etcd:"));
+    let (name, url) = (
+        host.to_lowercase(),
+        format!("https://{}:2380", rebuild_context.init_address()?),
+    );
+    let arguments = [
+        format!("--name={name}"),
+        format!("--initial-cluster={name}={url}"),
+        format!("--initial-advertise-peer-urls={url}"),
+        format!(
+            "--initial-cluster-token=kopsrun-{}",
+            rebuild_context.cx.run.id()
+        ),
+    ];
     for release in version.fitting_releases() {
         let find = find_programs_script(&remote, &release, image).await?;
-        let script = format!(
-            "staging={}; name={}; url={}; token={}; bump='--bump-revision={bump} --mark-compacted'\n{find}\n{RESTORE}",
-            quote(&staging),
-            quote(&host.to_lowercase()),
-            quote(&format!("https://{}:2380", rebuild_context.init_address()?)),
-            quote(&format!("kopsrun-{}", rebuild_context.cx.run.id())),
-        );
-        if remote.script(&script).await?.trim() == "restored" {
+        let variables = vars([
+            ("cluster_find_etcd", json!(find)),
+            ("cluster_restore_directory", json!(staging)),
+            ("cluster_restore_arguments", json!(arguments)),
+            ("cluster_revision_bump", json!(bump)),
+        ]);
+        rebuild_context
+            .cx
+            .step_file(create::STEP_FILE)
+            .run(host, "restore-etcd", variables)
+            .await?;
+        if has_data(&remote).await? {
             return Ok(());
         }
     }

@@ -1,19 +1,21 @@
 //! One node gets its new certificates, and what reads them starts again.
 
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::machine::read_machine;
 use crate::ops::renew_certs::collect_facts::{certificate, replace_certificate};
 use crate::ops::renew_certs::facts::CertificateLocation;
 use crate::ops::renew_certs::processes;
 use crate::ops::renew_certs::renew_context::RenewContext;
-use crate::saved_files::COPY_WHOLE;
+use crate::steps::credentials;
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::BEFORE;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::secret::Secret;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,7 +87,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
         renewal
             .cx
             .inform(Some(host), format!("restarting {}", names.join(", ")));
-        processes::restart(remote, &paths).await?;
+        processes::restart(&renewal.cx, remote, &paths).await?;
     }
     if !renewal.health.comes_later() {
         renewal.wait_for_control_plane(host).await?;
@@ -114,9 +116,7 @@ async fn install(
         ))
         .hint("find out what else renews certificates on this host, then run this command again"));
     };
-    let (path, before) = (quote(&place.path), quote(&backup_path(renewal, place)));
-    let save = format!("{COPY_WHOLE}\n[ -s {before} ] || copy_whole {path} {before}");
-    remote.script(&save).await?;
+    run_tag(renewal, &remote.name, "save", &[&place.path]).await?;
     let [mode, owner, group] = &place.rights;
     remote
         .write(&place.path, text.expose(), [mode, owner, group], false)
@@ -124,8 +124,25 @@ async fn install(
     Ok(())
 }
 
-fn backup_path(renewal: &RenewContext, place: &CertificateLocation) -> String {
-    format!("{}{BEFORE}{}", place.path, renewal.cx.run.id())
+fn saved_suffix(renewal: &RenewContext) -> String {
+    format!("{BEFORE}{}", renewal.cx.run.id())
+}
+
+async fn run_tag(
+    renewal: &RenewContext,
+    host: &str,
+    tag: &str,
+    files: &[&str],
+) -> Result<(), StepFailure> {
+    let variables = vars([
+        ("certificate_files", json!(files)),
+        ("certificate_saved_suffix", json!(saved_suffix(renewal))),
+    ]);
+    renewal
+        .cx
+        .step_file(credentials::STEP_FILE)
+        .run(host, tag, variables)
+        .await
 }
 
 /// Old certificates come back, unless the new ones serve: those stay.
@@ -135,26 +152,26 @@ async fn undo(node_renewal: &NodeRenewal) -> Result<String, StepFailure> {
     }
     let (renewal, host) = node_renewal;
     let remote = renewal.remote(host)?;
-    let mut count = 0;
+    let mut files = Vec::new();
     for (_, place) in renewal.places(host) {
         // Only what this renewal has written.
         let content = renewal.content(place).await?;
         if !certificate(content.expose()).is_some_and(|issued| renewal.is_new(&issued)) {
             continue;
         }
-        // A rename needs no free space.
-        let (path, before) = (quote(&place.path), quote(&backup_path(renewal, place)));
-        let restore =
-            format!("[ ! -s {before} ] || {{ mv -fT -- {before} {path} && echo restored; }}");
-        count += usize::from(remote.script(&restore).await?.trim() == "restored");
+        let saved = format!("{}{}", place.path, saved_suffix(renewal));
+        if remote.stat(&saved).await?.is_some_and(|file| file.size > 0) {
+            files.push(place.path.as_str());
+        }
     }
-    if count == 0 {
+    if files.is_empty() {
         return Ok("nothing to undo".to_owned());
     }
+    run_tag(renewal, host, "back", &files).await?;
     // Files have the times that they had, so whoever has read the new ones meanwhile doesn't show: those that were
     // ended for them have read a certificate that is good too.
     Ok(format!(
         "old certificates restored in {}",
-        count_of(count, "file")
+        count_of(files.len(), "file")
     ))
 }

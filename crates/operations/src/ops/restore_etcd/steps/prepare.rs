@@ -78,14 +78,8 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
     if !host.service.pod && !look.unit {
         return Ok(Some("the etcd service"));
     }
-    let tool = host
-        .remote
-        .script(&format!(
-            "[ -x {} ] && echo yes; exit 0",
-            quote(&host.restorer)
-        ))
-        .await?;
-    if tool.trim() != "yes" {
+    let tool = host.remote.stat(&host.restorer).await?;
+    if !tool.is_some_and(|tool| tool.executable) {
         return Ok(Some("the restore tool (etcdutl or etcdctl)"));
     }
     for (from, to) in &host.bring {

@@ -4,8 +4,6 @@ use super::ReleaseStep;
 use crate::engine::SharedStep;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
-use crate::saved_files::COPY_WHOLE;
-use kopsrun_cluster::quote;
 use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
@@ -28,16 +26,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
     let kept = of.kept_directory();
     let (host, before) = (&of.member().host, format!("before-{}", of.version));
-    // A kubelet passes over files whose names begin with a dot.
-    let script = format!(
-        "{COPY_WHOLE}\ncopy_whole {kept}/{before}/settings {}",
-        quote(&host.settings.file)
-    );
-    host.remote.script(&script).await?;
+    of.run_tag(host, "back", &before).await?;
     of.install(&before).await?;
     of.wait_for(|now| now < of.version).await?;
-    host.remote
-        .script(&format!("rm -r {kept}/{before}"))
-        .await?;
-    Ok(())
+    Ok(host.remote.remove(&format!("{kept}/{before}")).await?)
 }

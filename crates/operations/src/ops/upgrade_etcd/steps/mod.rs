@@ -9,12 +9,13 @@ mod verify;
 
 use super::collect_facts::running_version;
 use super::{EtcdUpgrade, UpgradedMember};
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepFailure};
-use crate::saved_files::COPY_WHOLE;
+use crate::facts::etcd::member_host::RestoreHost;
 use crate::steps::members;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::quote;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,22 +93,42 @@ impl ReleaseStep {
         members::move_leader_away(etcd, &view, id).await
     }
 
+    /// `directory` is one below the kept directory.
+    async fn run_tag(
+        &self,
+        host: &RestoreHost,
+        tag: &str,
+        directory: &str,
+    ) -> Result<(), StepFailure> {
+        let release = self.etcd_upgrade.releases.get(&self.version);
+        let variables = vars([
+            (
+                "etcd_release_image",
+                json!(release.and_then(|one| one.image.as_ref())),
+            ),
+            (
+                "etcd_release_directory",
+                json!(format!("{}/{directory}", self.kept_directory())),
+            ),
+            ("etcd_release_settings", json!(host.settings.file)),
+            ("etcd_release_program", json!(host.program)),
+            ("etcd_release_tools", json!(host.beside)),
+            ("etcd_release_unit", json!(host.service.unit())),
+        ]);
+        self.etcd_upgrade
+            .cx
+            .step_file("upgrade-etcd.yml")
+            .run(&host.remote.name, tag, variables)
+            .await
+    }
+
     /// Puts the programs of a directory below the kept one in place, and restarts. A pod restarts with its manifest.
     async fn install(&self, from: &str) -> Result<(), StepFailure> {
-        let (host, kept) = (&self.member().host, self.kept_directory());
-        let script = format!(
-            r#"{COPY_WHOLE}
-set -e; cd {kept}/{from}; place() {{ copy_whole "$1" "$2" 755; }}
-for p in etcdctl etcdutl; do [ ! -e $p ] || place $p {}/$p; done; place etcd {}
-u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl restart --no-block "$u""#,
-            quote(&host.beside),
-            quote(&host.program),
-            quote(host.service.unit())
-        );
-        if !host.service.pod {
-            host.remote.script(&script).await?;
+        let host = &self.member().host;
+        if host.service.pod {
+            return Ok(());
         }
-        Ok(())
+        self.run_tag(host, "install", from).await
     }
 
     /// Also when the operator stops the run: nobody can tell yet how it goes.
@@ -143,16 +164,7 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
         else {
             return Ok(());
         };
-        let log = host
-            .remote
-            .script(&host.service.log())
-            .await
-            .unwrap_or_default();
-        Err(log
-            .lines()
-            .fold(why.hint(host.service.advice()), |why, line| {
-                why.hint(format!("etcd log: {line:.300}"))
-            }))
+        Err(host.service.add_log(&host.remote, why).await)
     }
 }
 

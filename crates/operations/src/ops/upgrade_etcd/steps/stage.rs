@@ -6,7 +6,6 @@ use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::facts::etcd::member_host::RestoreHost;
 use futures::future::try_join_all;
-use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::JoinName;
 use std::sync::Arc;
 
@@ -34,19 +33,12 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let kept = of.kept_directory();
     let (release, remote) = (&of.etcd_upgrade.releases[&of.version], &host.remote);
-    if let Some(image) = release.image.as_ref().filter(|_| host.service.pod) {
-        let pull = r#"if command -v crictl; then crictl inspecti "$i" || crictl pull "$i"; else ctr -n k8s.io images ls -q | grep -xF "$i" || ctr -n k8s.io images pull "$i"; fi >/dev/null"#;
-        remote
-            .script(&format!("i={}; {pull}", quote(image)))
-            .await?;
+    let (version, dir) = (of.version.to_string(), format!("{kept}/{}", of.version));
+    if release.image.is_some() && host.service.pod {
+        of.run_tag(host, "pull", &version).await?;
     } else if let Some((new, old)) = release.image.as_ref().zip(host.service.image()) {
         // The script that calls Docker takes the place of the binary, so that it is installed, kept and put back like one.
-        let dir = format!("{kept}/{}", of.version);
-        let unpack = r#"set -e; mkdir -p $d; docker image inspect "$i" >/dev/null 2>&1 || docker pull -q "$i"; c=$(docker create "$i" etcd)
-for p in etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" $d/ || true; done; docker rm "$c""#;
-        remote
-            .script(&format!("d={dir}; i={}; {unpack}", quote(new)))
-            .await?;
+        of.run_tag(host, "unpack", &version).await?;
         let script = host
             .service
             .instance
@@ -69,15 +61,16 @@ for p in etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" $d/ || true; do
             )
             .await?;
     } else if let Some(programs) = &release.programs {
-        let dir = format!("{kept}/{}", of.version);
-        remote.script(&format!("mkdir -p {dir}")).await?;
+        remote.make_directories(&[&dir], "755").await?;
         for name in PROGRAMS {
             remote
                 .send(&format!("{dir}/{name}"), &programs.entry(name), "0755")
                 .await?;
         }
         // Fails on another processor architecture.
-        remote.script(&format!("{dir}/etcd --version")).await?;
+        remote
+            .command(&[&format!("{dir}/etcd"), "--version"])
+            .await?;
     }
     Ok(())
 }

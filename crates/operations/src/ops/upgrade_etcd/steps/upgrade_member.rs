@@ -8,8 +8,6 @@ use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::facts::node::api;
 use crate::ops::upgrade_etcd::{collect_facts, settings};
-use crate::saved_files::COPY_WHOLE;
-use kopsrun_cluster::quote;
 use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
@@ -44,16 +42,8 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
         verify::check_equal_data(of).await?;
     }
     let (host, version) = (&of.member().host, of.version);
-    let kept = of.kept_directory();
-    // What a killed run has kept is older than what is there now.
-    let keep = format!(
-        r#"{COPY_WHOLE}
-set -e; umask 077; d={kept}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; copy_whole {} $d.new/settings
-p={}; [ -z "$p" ] || {{ copy_whole "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ ! -e "$t" ] || copy_whole "$t" "$d.new/${{t##*/}}"; done; }}; mv -T $d.new $d"#,
-        quote(&host.settings.file),
-        quote(&host.program)
-    );
-    host.remote.script(&keep).await?;
+    of.run_tag(host, "save", &format!("before-{version}"))
+        .await?;
     restart_with_release(of).await.inspect_err(|why| {
         of.failure.get_or_init(|| why.message.clone());
     })?;

@@ -44,7 +44,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     let proof = check_equal_data(of).await?;
     let kept = of.kept_directory();
     for member in &of.etcd_upgrade.members {
-        member.host.remote.script(&format!("rm -rf {kept}")).await?;
+        member.host.remote.remove(kept).await?;
     }
     Ok(proof)
 }

@@ -8,38 +8,7 @@ use crate::steps::create::SeedFile;
 use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all, read_states};
 use crate::steps::create::machine_state::{CreationState, DIR};
 use futures::future::try_join_all;
-use kopsrun_cluster::quote;
 use std::sync::Arc;
-
-/// kubeadm keeps the certificates, kubeconfigs and etcd data that it finds, so it can simply run again.
-/// Only what names the endpoint is made again, where the configuration was corrected.
-const INIT: &str = r#"if [ -e $dir/joined ] && [ -e $kube/kubelet.conf ]; then exit 0; fi
-rm -f $dir/joined $dir/uploaded $dir/network $dir/addons $dir/verified
-systemctl stop kubelet
-if [ -e $dir/init.tried ] && ! cmp -s $dir/init.yaml $dir/init.tried; then
-  rm -f $kube/pki/apiserver.crt $kube/admin.conf $kube/super-admin.conf $kube/kubelet.conf
-fi
-cp $dir/init.yaml $dir/init.tried
-remove_half_written
-run_kubeadm init --config $dir/init.yaml --skip-token-print --skip-phases=preflight,show-join-command$deferred
-if [ -n "$deferred" ]; then
-  end=$(($(date +%s) + 600))
-  until kubectl --kubeconfig $kube/admin.conf --request-timeout 10s get --raw /api/v1/namespaces/kube-system >/dev/null 2>$dir/kubeadm.errors; do
-    [ "$(date +%s)" -lt $end ] || { cat $dir/kubeadm.errors >&2; exit 1; }
-    sleep 1
-  done
-  run_kubeadm init phase kubelet-finalize all --config $dir/init.yaml
-fi
-replace_server admin.conf "$endpoint" "$admin" || true
-record_stage joined "$settings""#;
-
-/// Restored data may have admission webhooks that refuse kubeadm's writes, so these wait for the seed's steps. Its add-ons stay as they are.
-/// Even `wait-control-plane` writes, so [`INIT`] waits instead.
-const DEFERRED_PHASES: &str = ",wait-control-plane,kubelet-finalize,upload-config,upload-certs,mark-control-plane,bootstrap-token,addon";
-const UPLOAD: &str = "run_kubeadm init phase upload-config all --config $dir/init.yaml
-run_kubeadm init phase mark-control-plane --config $dir/init.yaml
-run_kubeadm init phase bootstrap-token --config $dir/init.yaml --skip-token-print
-record_stage uploaded ''";
 
 pub(super) fn preflight_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("preflight", check_preflight, run_preflight)
@@ -64,11 +33,8 @@ async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFail
 async fn run_preflight(creation: &CreateContext) -> Result<(), StepFailure> {
     let each = creation.control_plane_hosts().map(async |node| {
         let text = creation.documents.init_text(&node.registration);
-        let path = node.write_file("preflight.yaml", &text).await?;
-        let script = format!(
-            "[ -e $dir/checked ] || run_kubeadm init phase preflight --config {path}\nrecord_stage checked ''"
-        );
-        creation.run_script(node, &script).await.map(drop).map_err(|why| {
+        node.write_file("preflight.yaml", &text).await?;
+        creation.run_tag(node, "preflight").await.map_err(|why| {
             why.hint("to accept a failed check, list its name in `kubeadm_ignore_preflight_errors`")
         })
     });
@@ -122,8 +88,9 @@ async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
     let each = creation.control_plane_hosts().map(async |node| {
         for file in list_missing(creation, node).await? {
             let path = file.path.as_str();
-            creation
-                .run_script(node, &format!("mkdir -p \"$(dirname {})\"", quote(path)))
+            let directory = path.rsplit_once('/').map(|(directory, _)| directory);
+            node.remote
+                .make_directories(directory.as_slice(), "755")
                 .await?;
             let mode = format!("{:04o}", file.mode & 0o777);
             node.remote
@@ -158,21 +125,10 @@ async fn run_init(creation: &CreateContext) -> Result<(), StepFailure> {
         &creation.documents.init_text(&node.registration),
     )
     .await?;
-    let script = format!(
-        "deferred={}; endpoint={}; admin={}; settings={}\n{INIT}",
-        if creation.has_seed() {
-            DEFERRED_PHASES
-        } else {
-            ""
-        },
-        quote(&creation.endpoint_url()),
-        quote(&creation.admin_server()),
-        quote(&creation.describe_fixed_settings())
-    );
+    let settings = creation.describe_fixed_settings();
     creation
-        .run_script(node, &script)
+        .run_stage(node, "init", ("joined", &settings))
         .await
-        .map(drop)
         .map_err(|mut why| {
             if let ApiEndpoint::External { .. } = creation.spec.endpoint {
                 let endpoint = creation.describe_endpoint();
@@ -204,8 +160,5 @@ async fn check_upload(creation: &CreateContext) -> Result<StepCheck, StepFailure
 }
 
 async fn run_upload(creation: &CreateContext) -> Result<(), StepFailure> {
-    creation
-        .run_script(creation.init_node(), UPLOAD)
-        .await
-        .map(drop)
+    creation.run_tag(creation.init_node(), "upload").await
 }

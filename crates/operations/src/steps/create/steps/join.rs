@@ -15,8 +15,7 @@ use futures::{StreamExt, stream};
 use jiff::SignedDuration;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::{KubeClient, is_ready};
-use kopsrun_cluster::machine::layout::KUBEADM_PKI;
-use kopsrun_cluster::quote;
+use kopsrun_cluster::machine::layout::{KUBEADM_ETCD_PKI, KUBEADM_PKI};
 use kopsrun_journal::EventSink;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,36 +35,6 @@ const SHARED: [&str; 8] = [
     "etcd/ca.crt",
     "etcd/ca.key",
 ];
-
-/// A kubelet that has its certificate goes on: kubeadm would refuse to start one whose node is Ready. The later phases can be
-/// repeated, also with an etcd learner or voter that an earlier attempt has added.
-const JOIN: &str = r#"trap 'rm -f $dir/join.conf' EXIT
-rm -f $dir/joined
-systemctl stop kubelet
-if has_kubelet_certificate; then
-  skipped=preflight,kubelet-start
-  systemctl start kubelet
-else
-  skipped=
-  rm -f $kube/kubelet.conf $kube/bootstrap-kubelet.conf
-  $is_plane || rm -f $kube/pki/ca.crt
-fi
-if $is_plane; then
-  remove_half_written
-  run_kubeadm join phase control-plane-prepare all --config $dir/join.yaml
-  # kubeadm finds etcd with this kubeconfig, and the endpoint may be the API server that this node doesn't have yet.
-  replace_server admin.conf https:// "$init" || true
-  # The next node can join as soon as this etcd member votes. The API servers are waited for at the end.
-  skipped=${skipped:-preflight},control-plane-prepare,wait-control-plane
-fi
-run_kubeadm join --config $dir/join.yaml --skip-phases="$skipped"
-! $is_plane || replace_server admin.conf "$init" "$admin" || true"#;
-
-/// The file says that a restart is due, should the run be killed between the two.
-const USE_ENDPOINT: &str = r#"! grep -qF "server: $init" $kube/kubelet.conf || touch $dir/restart
-replace_server kubelet.conf "$init" "$endpoint" || true
-[ ! -e $dir/restart ] || { systemctl restart kubelet; rm $dir/restart; }
-record_stage joined ''"#;
 
 pub(super) fn step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
     let others = creation.nodes.len() - 1;
@@ -149,8 +118,7 @@ impl NodeJoins<'_> {
     async fn join_node(&self, node: &PlannedNode) -> Result<(), StepFailure> {
         let (creation, name) = (self.creation, &node.registration.name);
         creation.cx.check_cancelled()?;
-        // A kubeadm that lives on from an earlier run needs its token until it ends.
-        creation.run_script(node, ":").await?;
+        creation.run_tag(node, "wait").await?;
         let state = node.read_state().await?;
         if state.has_joined() {
             return Ok(());
@@ -202,8 +170,8 @@ impl NodeJoins<'_> {
     async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
         let (creation, own) = (self.creation, &node.registration);
         if own.is_plane {
-            creation
-                .run_script(node, &format!("mkdir -p {KUBEADM_PKI}/etcd"))
+            node.remote
+                .make_directories(&[KUBEADM_ETCD_PKI], "755")
                 .await?;
             for (path, file) in &self.shared {
                 let mode = if path.ends_with(".crt") {
@@ -233,13 +201,7 @@ impl NodeJoins<'_> {
         let access = node.write_file("join.conf", &access).await?;
         node.write_file("join.yaml", &own.join_text(&access))
             .await?;
-        let script = format!(
-            "is_plane={}; init={}; admin={}\n{JOIN}",
-            own.is_plane,
-            quote(&cluster.server),
-            quote(&creation.admin_server())
-        );
-        creation.run_script(node, &script).await.map(drop)
+        creation.run_tag(node, "join").await
     }
 
     /// The kubelet has joined through one API server, and must not depend on it.
@@ -257,11 +219,6 @@ impl NodeJoins<'_> {
                 .wait_until(&format!("the API endpoint of {}", node.host()), look)
                 .await?;
         }
-        let script = format!(
-            "init={}; endpoint={}\n{USE_ENDPOINT}",
-            quote(&creation.init_server()),
-            quote(&endpoint)
-        );
-        creation.run_script(node, &script).await.map(drop)
+        creation.run_tag(node, "endpoint").await
     }
 }

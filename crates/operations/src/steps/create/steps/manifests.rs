@@ -9,16 +9,6 @@ use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Errors that pass: a definition or a webhook that the same or an earlier manifest brings is not served yet, or etcd pauses.
-const PASSING: [&str; 6] = [
-    "no matches for kind",
-    "failed calling webhook",
-    "connection refused",
-    "etcdserver",
-    "unable to handle the request",
-    "imeout",
-];
-
 #[derive(Clone, Copy)]
 pub(super) enum ManifestKind {
     /// Before the joins, so that each node becomes Ready as soon as it can.
@@ -129,29 +119,21 @@ impl ManifestBatch {
     async fn apply_all(&self) -> Result<(), StepFailure> {
         let (creation, node) = (&self.creation, self.creation.init_node());
         for file in &self.files {
-            let path = node.write_file("manifest.yaml", file.text.expose()).await?;
-            // Definitions of custom resources are too large for the annotation of a client-side apply. The server refuses unknown
-            // fields by itself; for kubectl's validation it would first write its OpenAPI description.
-            let script = format!(
-                "kubectl --kubeconfig $kube/admin.conf --cache-dir $dir/cache apply --server-side --force-conflicts --validate=false -f {path} >/dev/null"
-            );
+            node.write_file("manifest.yaml", file.text.expose()).await?;
             let what = format!("the manifest {}", file.path.display());
-            let apply = async || match creation.run_script(node, &script).await {
-                Ok(_) => Ok(Ok(())),
-                Err(why) if PASSING.iter().any(|words| why.message.contains(words)) => {
-                    Ok(Err(why.message))
-                }
-                Err(why) => Err(StepFailure::new(format!("{what} can't be applied: {why}"))),
+            let apply = async || {
+                let applied = creation.run_tag(node, "manifest").await;
+                applied
+                    .map_err(|why| StepFailure::new(format!("{what} can't be applied: {why}")))?;
+                let state = node.read_state().await?;
+                Ok(state
+                    .stage("pending")
+                    .map_or(Ok(()), |why| Err(why.to_owned())))
             };
             creation
                 .wait_until(&format!("something that {what} needs"), apply)
                 .await?;
         }
-        let script = format!(
-            "rm -f $dir/manifest.yaml; record_stage {} {}",
-            self.stage,
-            self.hash_files()
-        );
-        creation.run_script(node, &script).await.map(drop)
+        creation.record_stage(self.stage, &self.hash_files()).await
     }
 }

@@ -2,17 +2,10 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
-use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all, read_states};
+use crate::steps::create::create_context::{CreateContext, finish_all, read_states};
 use crate::steps::create::machine_state::DIR;
 use crate::wording::count_of;
 use std::sync::Arc;
-
-/// The plan may have waited long for its confirmation, so the machine is asked again.
-const SET: &str = r#"! has_mark || exit 0
-trace=$(list_traces | head -n 1)
-[ -z "$trace" ] || { echo "the machine is no longer empty: it has $trace" >&2; exit 1; }
-find $dir -type f ! -name lock -delete
-record_stage mark "$mark""#;
 
 pub(super) fn set_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("mark-machines", check_set, set_marks)
@@ -50,9 +43,13 @@ async fn check_set(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn set_marks(creation: &CreateContext) -> Result<(), StepFailure> {
-    let script = creation.mark.script_header() + SET;
-    let set = async |node: &PlannedNode| Ok(node.remote.script(&script).await.map(drop)?);
-    finish_all(creation.nodes.iter().map(set)).await
+    finish_all(
+        creation
+            .nodes
+            .iter()
+            .map(|node| creation.run_tag(node, "mark")),
+    )
+    .await
 }
 
 async fn check_removed(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
@@ -64,8 +61,7 @@ async fn check_removed(creation: &CreateContext) -> Result<StepCheck, StepFailur
 
 /// The machine of `kubeadm init` comes last: its mark says that the cluster is verified.
 async fn remove_marks(creation: &CreateContext) -> Result<(), StepFailure> {
-    let script = format!("rm -f {DIR}/mark && rm -rf {DIR}");
-    let remove = async |node: &PlannedNode| Ok(node.remote.script(&script).await.map(drop)?);
+    let remove = |node| creation.run_tag(node, "unmark");
     finish_all(creation.nodes[1..].iter().map(&remove)).await?;
     remove(creation.init_node()).await
 }

@@ -102,10 +102,7 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
             .map(|node| probe.verify_node(node.host(), creation.patience, must_work)),
     )
     .await?;
-    creation
-        .run_script(creation.init_node(), "record_stage verified ''")
-        .await
-        .map(drop)
+    creation.record_stage("verified", "").await
 }
 
 async fn wait_for_node(

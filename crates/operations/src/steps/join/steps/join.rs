@@ -14,8 +14,8 @@ use crate::steps::supervise;
 use crate::steps::{maintenance_cordon, readiness};
 use futures::future::join_all;
 use kopsrun_cluster::kube::Node;
-use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -113,7 +113,7 @@ impl JoinContext {
         let name = &new_node.who.name;
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = self.kube.node(name).await?.ok_or_else(gone)?;
-        let is_new = self.is_being_made(&node);
+        let is_new = maintenance_cordon::is_joining(&node);
         let wait = self.cx.wait();
         let probe = PodProbe {
             site: &self.cx.site,
@@ -224,13 +224,10 @@ impl JoinContext {
 
     /// Its kubelet speaks to this API server.
     async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), StepFailure> {
-        let script = format!(
-            "grep -qF {} {path} || {{ sed -i {} {path} && systemctl restart kubelet; }}",
-            quote(&format!("server: {server}")),
-            quote(&format!("s|server: .*|server: {server}|")),
-            path = quote(&self.peer.kubeconfig_path)
-        );
-        new_node.remote.script(&script).await?;
-        Ok(())
+        let variables = [
+            ("node_api_server", json!(server)),
+            ("node_kubeconfig", json!(self.peer.kubeconfig_path)),
+        ];
+        self.run_part(new_node, "server", variables).await
     }
 }

@@ -2,14 +2,13 @@
 
 use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
-use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::copy_binary::SHA256;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::NodeProgram;
 use crate::steps::credentials;
-use crate::steps::join::join_context::{JoinContext, NewNode, STEP_FILE};
+use crate::steps::join::join_context::{JoinContext, NewNode};
 use crate::steps::provisioner::NodeProvisioner;
 use futures::FutureExt;
 use kopsrun_backup::progress::ProgressMeter;
@@ -62,8 +61,8 @@ impl JoinContext {
                 continue;
             }
             let (remote, plan) = (&new_node.remote, &new_node.plan);
-            let is_proven = self.node_of(new_node).await?.is_some()
-                || remote.script(&format!("[ -e {PROVEN} ]")).await.is_ok();
+            let is_proven =
+                self.node_of(new_node).await?.is_some() || remote.stat(PROVEN).await?.is_some();
             if !is_proven
                 || !credentials::missing_files(&plan.files, remote, &self.adoption(new_node))
                     .await?
@@ -135,6 +134,7 @@ impl JoinContext {
         files: &[NodeFile],
     ) -> Result<(), StepFailure> {
         credentials::place(
+            &self.cx,
             files,
             &new_node.remote,
             &self.peer.remote,
@@ -150,7 +150,7 @@ impl JoinContext {
             &new_node.plan.packages,
             &new_node.plan.files,
         );
-        new_node.remote.script(&format!("rm -f {PROVEN}")).await?;
+        new_node.remote.remove(PROVEN).await?;
         self.install_from_bundle(new_node).await?;
         self.place_files(new_node, &packages.sources).await?;
         let owners = |index: usize| {
@@ -201,10 +201,9 @@ impl JoinContext {
     /// Most nodes work without some of them, so a machine without a package mirror may still join.
     async fn install_tools(&self, new_node: &NewNode) {
         let (host, tools) = (&new_node.host, &new_node.plan.tools);
-        let file = self.cx.step_file(STEP_FILE);
         if !tools.is_empty()
-            && let Err(why) = file
-                .run(host, "tools", vars([("node_tools", json!(tools))]))
+            && let Err(why) = self
+                .run_part(new_node, "tools", [("node_tools", json!(tools))])
                 .await
         {
             let names = Vec::from_iter(tools.iter().map(String::as_str)).join(", ");
@@ -246,6 +245,7 @@ impl JoinContext {
         let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
         Ok(source
             .pipe_to(
+                &paths,
                 &format!("cat {paths}"),
                 &new_node.remote,
                 &receive,

@@ -1,38 +1,30 @@
 //! The end of `prepare-machine`: the runtime and the kubelet work on this machine. That is known before a node or a member is removed.
 
 use crate::engine::StepFailure;
+use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
 use crate::steps::join::join_context::{JoinContext, NewNode};
-use indexmap::IndexMap;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
-use kopsrun_cluster::quote;
 use serde_json::json;
 
 /// On a machine that has passed, until it is a node or reboots.
 pub(super) const PROVEN: &str = "/run/kopsrun-prepared";
 
 impl JoinContext {
-    /// A restart: a package may have started it before its settings were there.
     pub(super) async fn start_runtime(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let remote = &new_node.remote;
-        for (index, unit) in self.peer.units.iter().enumerate() {
-            let args = json!({ "name": unit, "state": "restarted", "enabled": true, "daemon_reload": index == 0 });
-            if remote
-                .run(remote.task("systemd", args), IndexMap::new())
-                .await
-                .is_err()
-            {
+        for unit in &self.peer.units {
+            let started = self.run_part(new_node, "runtime", [("node_runtime_unit", json!(unit))]);
+            if started.await.is_err() {
                 let failure = StepFailure::new(format!(
                     "{unit} doesn't start on {} with the settings of {}",
                     new_node.host, self.peer.remote.name
                 ));
-                return Err(add_log(failure, new_node, unit, ".").await);
+                return Err(add_log(failure, new_node, unit, |_| true).await);
             }
         }
         Ok(())
     }
 
-    /// The kubelet is the one client of CRI that every node has.
     pub(super) async fn try_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let (host, remote) = (&new_node.host, &new_node.remote);
         let pods =
@@ -47,13 +39,7 @@ impl JoinContext {
                 .iter()
                 .any(|name| one.path.ends_with(name))
         });
-        let helpers = Vec::from_iter(helpers.map(|one| {
-            format!(
-                "said=$({} --version 2>&1) || {{ echo \"$said\" | cut -c -300; exit; }}\n",
-                quote(&one.path)
-            )
-        }))
-        .concat();
+        let helpers = Vec::from_iter(helpers.map(|one| &*one.path));
         let machine = read_machine(remote).await?;
         let kubelet = machine.component(ComponentKind::Kubelet);
         let (config, program) = kubelet
@@ -64,32 +50,27 @@ impl JoinContext {
                 ))
                 .hint("check it there: systemctl cat kubelet")
             })?;
-        let flags = Vec::from_iter(
-            config
-                .flags
-                .iter()
-                .map(|(name, value)| quote(&format!("--{name}={value}"))),
-        )
-        .join(" ");
-        let script = format!(
-            "{helpers}set -- {} {flags}\n{}",
-            quote(&program),
-            include_str!("try_kubelet.sh")
-        );
-        let complaint = remote.script(&script).await?;
-        if complaint.is_empty() {
-            return Ok(remote.script(&format!(": >{PROVEN}")).await.map(drop)?);
-        }
-        let failure = StepFailure::new(format!("the kubelet doesn't work on {host}: {complaint}"));
+        let flags = config
+            .flags
+            .iter()
+            .map(|(name, value)| format!("--{name}={value}"));
+        let command = Vec::from_iter([program.to_string()].into_iter().chain(flags));
+        let variables = [
+            ("node_runtime_helpers", json!(helpers)),
+            ("node_kubelet_command", json!(command)),
+        ];
+        let Err(why) = self.run_part(new_node, "try-kubelet", variables).await else {
+            remote.write(PROVEN, b"", ["0644", "0", "0"], false).await?;
+            return Ok(());
+        };
+        let failure = StepFailure::new(format!("the kubelet doesn't work on {why}"));
+        let is_about_cri = |line: &str| {
+            line.contains("level=fatal")
+                || line.contains("failed to load plugin") && line.contains("cri")
+        };
         Err(match self.peer.units.first() {
-            Some(unit) if complaint.contains("runtime") => {
-                add_log(
-                    failure,
-                    new_node,
-                    unit,
-                    "failed to load plugin.*cri|level=fatal",
-                )
-                .await
+            Some(unit) if why.message.contains("runtime") => {
+                add_log(failure, new_node, unit, is_about_cri).await
             }
             _ => failure.hint("correct that on the machine, then run this command again"),
         })
@@ -101,16 +82,13 @@ async fn add_log(
     mut failure: StepFailure,
     new_node: &NewNode,
     unit: &str,
-    pattern: &str,
+    is_wanted: impl Fn(&str) -> bool,
 ) -> StepFailure {
-    let script = format!(
-        "journalctl _SYSTEMD_UNIT={} -n 200 -o cat --no-pager | grep -E '{pattern}' | tail -n 1 | cut -c -500",
-        quote(unit)
-    );
-    let line = new_node.remote.script(&script).await.unwrap_or_default();
+    let log = read_unit_log(&new_node.remote, unit).await;
+    let line = log.iter().find(|line| !line.is_empty() && is_wanted(line));
     failure
         .hints
-        .extend((!line.is_empty()).then(|| format!("{unit} says: {line}")));
+        .extend(line.map(|line| format!("{unit} says: {line}")));
     failure.hint(format!(
         "check its log: kopsrun exec {} -b -m command -a 'journalctl -u {unit} -n 50'",
         new_node.host

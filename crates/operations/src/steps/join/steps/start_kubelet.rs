@@ -5,6 +5,7 @@ use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::host::read_unit_log;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::compare_files::compare_contents;
@@ -12,13 +13,14 @@ use crate::facts::template::node_files::NodeFile;
 use crate::facts::urls::is_local;
 use crate::steps::join::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
 use crate::steps::kubespray;
+use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::provisioner::NodeProvisioner;
 use jiff::SignedDuration;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::machine::layout::{
     KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG, KUBEADM_KUBELET_CONFIG, KUBELET_UNIT,
 };
-use kopsrun_cluster::quote;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,8 +32,6 @@ const APPEAR: Duration = Duration::from_secs(120);
 /// What kubeadm is given, on the machine: only root can read it, and it is taken away at once.
 const JOIN: &str = "/run/kopsrun-join.yaml";
 const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
-/// The last mistake that a kubelet has told of, without the time and the line of its source.
-const COMPLAINT: &str = r"journalctl -u kubelet -n 100 -o cat --no-pager | sed -n 's/^[EF][0-9][^]]*] //p' | tail -n 1 | cut -c -400";
 const PRIVATE: [&str; 3] = ["0600", "root", "root"];
 
 pub(super) fn step(node_join: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
@@ -76,7 +76,7 @@ impl JoinContext {
     async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let name = &new_node.who.name;
         let node = self.node_of(new_node).await?;
-        let is_new = node.as_ref().is_none_or(|node| self.is_being_made(node));
+        let is_new = node.as_ref().is_none_or(is_joining);
         if !node.is_some_and(|node| is_ready(&node)) {
             self.start_kubelet(new_node).await?;
         }
@@ -88,7 +88,7 @@ impl JoinContext {
         if is_new && self.provisioner == NodeProvisioner::Kubeadm {
             self.restore_settings(new_node).await?;
         }
-        new_node.remote.script(&format!("rm -f {PROVEN}")).await?;
+        new_node.remote.remove(PROVEN).await?;
         new_node.marks.put_on(&self.kube, name).await?;
         // Without it kubeadm doesn't upgrade the node, whoever has made it.
         if let Some(socket) = &self.socket {
@@ -163,8 +163,7 @@ impl JoinContext {
             .await;
         if waited.is_err()
             && !self.cx.stop.is_cancelled()
-            && let Ok(complaint) = new_node.remote.script(COMPLAINT).await
-            && !complaint.is_empty()
+            && let Some(complaint) = read_last_error(&new_node.remote).await
         {
             return waited.map_err(|late| late.hint(format!("last kubelet error: {complaint}")));
         }
@@ -175,13 +174,15 @@ impl JoinContext {
     async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let (remote, name) = (&new_node.remote, &new_node.who.name);
         let dir = "/var/lib/kubelet/pki";
-        let script = format!(
-            "set -e; umask 077; mkdir -p -m 755 {dir}; cd {dir}\n\
-             [ -s kopsrun.key ] || {{ openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out kopsrun.key.new 2>/dev/null; mv kopsrun.key.new kopsrun.key; }}\n\
-             openssl req -new -key kopsrun.key -subj {}",
-            quote(&format!("/O=system:nodes/CN=system:node:{name}"))
+        self.run_part(new_node, "kubelet-key", [("node_kubelet_pki", json!(dir))])
+            .await?;
+        let (key, subject) = (
+            format!("{dir}/kopsrun.key"),
+            format!("/O=system:nodes/CN=system:node:{name}"),
         );
-        let request = remote.script(&script).await?;
+        let request = remote
+            .command(&["openssl", "req", "-new", "-key", &key, "-subj", &subject])
+            .await?;
         let signed = self.kube.sign_kubelet(name, &request).await?;
         remote
             .write(
@@ -191,16 +192,12 @@ impl JoinContext {
                 false,
             )
             .await?;
-        // One file under a name with its time, and a link: so the kubelet finds and renews it.
-        let script = format!(
-            "set -e; umask 077; cd {dir}; f=kubelet-client-$(date -u +%Y-%m-%d-%H-%M-%S).pem\n\
-             cat kopsrun.crt kopsrun.key >\"$f\"; ln -sfn \"$f\" {}; rm kopsrun.crt kopsrun.key",
-            kubeconfig::CERTIFICATE
-                .rsplit('/')
-                .next()
-                .unwrap_or_default()
-        );
-        remote.script(&script).await?;
+        self.run_part(
+            new_node,
+            "kubelet-certificate",
+            [("node_kubelet_pki", json!(dir))],
+        )
+        .await?;
         let credentials = ["client-certificate", "client-key"]
             .map(|key| format!("{key}: {}", kubeconfig::CERTIFICATE));
         let text = self.cluster(new_node)?.kubeconfig("kubelet", &credentials);
@@ -228,7 +225,7 @@ impl JoinContext {
             .get(KUBEADM_INSTANCE_CONFIG)
             .map(|file| String::from_utf8_lossy(file.bytes.expose()));
         let socket = instance.and_then(|text| kubeconfig::value(&text, "containerRuntimeEndpoint"));
-        let told = kubeconfig::join_configuration(
+        let configuration = kubeconfig::join_configuration(
             &self.version,
             &new_node.who.name,
             [new_node.who.address.as_str(), &new_node.who.second_address]
@@ -241,7 +238,9 @@ impl JoinContext {
         remote
             .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
             .await?;
-        remote.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
+        remote
+            .write(JOIN, configuration.as_bytes(), PRIVATE, false)
+            .await?;
         self.run_part(
             new_node,
             "join",
@@ -287,10 +286,16 @@ impl JoinContext {
             return Ok(());
         }
         let revoked = self.kube.revoke_bootstrap_token(&new_node.who.name).await;
-        new_node
-            .remote
-            .script(&format!("rm -f {JOIN} {JOIN_ACCESS}"))
-            .await?;
+        for path in [JOIN_ACCESS, JOIN] {
+            new_node.remote.remove(path).await?;
+        }
         Ok(revoked?)
     }
+}
+
+/// The kubelet's last error, without the time and the line of its source.
+async fn read_last_error(remote: &RemoteHost) -> Option<String> {
+    let log = read_unit_log(remote, KUBELET_UNIT).await;
+    let mut errors = log.iter().filter(|line| line.starts_with(['E', 'F']));
+    errors.find_map(|line| Some(line.split_once("] ")?.1.to_owned()))
 }

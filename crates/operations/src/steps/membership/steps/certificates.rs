@@ -133,7 +133,14 @@ async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
         )
         .await?;
         let signer = &member_change.template_member.remote;
-        return credentials::place(&shares, &member_change.remote, signer, &adoption).await;
+        return credentials::place(
+            &member_change.cx,
+            &shares,
+            &member_change.remote,
+            signer,
+            &adoption,
+        )
+        .await;
     }
     let Some(set) = &member_change.set else {
         return Ok(());

@@ -6,7 +6,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::copy_binary;
 use crate::steps::membership::membership_context::{MembershipContext, TemplateMember};
-use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value as Json, json};
@@ -134,16 +134,17 @@ async fn fetch_binaries(
     let text = format!("copying etcd from {}", member_change.template_member.host);
     member_change.cx.progress(text);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
-    let beside = format!(
-        "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",
-        quote(directory)
-    );
-    let beside = remote.script(&beside).await?;
-    let tools = ["etcdctl", "etcdutl"].map(|name| format!("{directory}/{name}"));
-    let tools = tools
-        .into_iter()
-        .filter(|path| beside.lines().any(|line| line == path));
-    let paths: Vec<String> = tools.chain(with_etcd.then(|| program.clone())).collect();
+    let mut paths = Vec::new();
+    for path in ["etcdctl", "etcdutl"].map(|name| format!("{directory}/{name}")) {
+        if remote
+            .stat(&path)
+            .await?
+            .is_some_and(|tool| tool.executable)
+        {
+            paths.push(path);
+        }
+    }
+    paths.extend(with_etcd.then(|| program.clone()));
     let (cache_dir, mut fetched) = (
         copy_binary::binary_cache_dir(&member_change.cx.run),
         Vec::new(),

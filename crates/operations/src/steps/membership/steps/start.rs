@@ -106,19 +106,10 @@ async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> 
 
 async fn didnt_start(member_change: &MembershipContext, limit: Duration) -> StepFailure {
     let service = &member_change.template_member.service;
-    let log = member_change
-        .remote
-        .script(&service.log())
-        .await
-        .unwrap_or_default();
-    let mut failure = StepFailure::new(format!(
+    let failure = StepFailure::new(format!(
         "etcd on {} didn't join within {} s",
         member_change.target.host,
         limit.as_secs()
-    ))
-    .hint(service.advice());
-    for line in log.lines() {
-        failure = failure.hint(format!("etcd log: {line}"));
-    }
-    failure
+    ));
+    service.add_log(&member_change.remote, failure).await
 }

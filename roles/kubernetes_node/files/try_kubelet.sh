@@ -1,4 +1,4 @@
-# Starts the kubelet ("$@") for a moment, without the cluster and without pods. Prints why it doesn't work, or nothing.
+# Starts the kubelet ("$@") for a moment, without the cluster and without pods. Fails with the reason why it doesn't work.
 # shellcheck shell=sh
 systemctl stop kubelet.service
 dir=/var/lib/kopsrun/kubelet-trial
@@ -18,8 +18,8 @@ systemd-run -q --collect --unit kopsrun-trial -p RuntimeMaxSec=60 -p "StandardEr
 # It says so when the runtime has answered, and the cgroups and the kernel's settings are accepted (initializeRuntimeDependentModules in kubelet.go).
 until grep -q 'Starting Kubelet Plugin Manager' "$dir/log"; do
   if ! systemctl -q is-active kopsrun-trial.service; then
-    { echo 'it has ended without a message'; grep -E '^([EF][0-9]|Error|error)|"err":' "$dir/log"; } | tail -n 1 | sed 's/^[EF][0-9][^]]*] //' | cut -c -500
-    exit 0
+    { echo 'it has ended without a message'; grep -E '^([EF][0-9]|Error|error)|"err":' "$dir/log"; } | tail -n 1 | sed 's/^[EF][0-9][^]]*] //' | cut -c -500 >&2
+    exit 1
   fi
   sleep 0.05
 done

@@ -1,4 +1,4 @@
-# Functions for the scripts that create a cluster. `$mark` is the mark of this creation.
+# Functions for the tasks that create a cluster. `$mark` is the mark of this creation. kopsrun reads machines with the built-in copy.
 # shellcheck shell=sh disable=SC2154,SC2034
 dir=/var/lib/kopsrun/create
 prepared=/var/lib/kopsrun/prepared
@@ -25,7 +25,12 @@ take_lock() {
 
 has_mark() { [ "$(cat $dir/mark 2>/dev/null)" = "$mark" ]; }
 
-require_mark() { has_mark || { echo "the machine no longer has the mark of this cluster in $dir" >&2; exit 1; }; }
+# Only on a machine that has the mark, and never two at a time: the task of an earlier run may live on there.
+begin() {
+  set -e
+  take_lock
+  has_mark || { echo "the machine no longer has the mark of this cluster in $dir" >&2; exit 1; }
+}
 
 record_stage() { # name, content
   printf '%s\n' "$2" >"$dir/$1.new"

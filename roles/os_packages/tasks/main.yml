@@ -1,0 +1,36 @@
+---
+- name: Download the updates
+  shell:
+    cmd: |
+      {{ lookup('file', 'packages.sh') }}
+      download {{ patch_packages | map('quote') | join(' ') }}
+  environment:
+    manager: "{{ patch_manager }}"
+    named: "{{ patch_named_packages | join(' ') }}"
+  tags: download
+
+# In a session of its own: it comes to its end also when kopsrun or the connection does not.
+- name: Install the updates
+  shell:
+    cmd: |
+      state=/var/lib/kopsrun/patch
+      mkdir -p $state
+      setsid -w flock -o $state sh -c {{ lookup('file', 'packages.sh') | quote }}'
+      install "$@"' sh {{ patch_packages | map('quote') | join(' ') }} </dev/null >>$state/log 2>&1 || { tail -n 5 $state/log >&2; exit 1; }
+  environment:
+    manager: "{{ patch_manager }}"
+    named: "{{ patch_named_packages | join(' ') }}"
+  tags: install
+
+# The answer is quicker than the reboot that way. kopsrun waits for the machine.
+- name: Reboot
+  shell:
+    cmd: setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &
+  tags: reboot
+
+- name: Restart the services that use replaced files
+  command:
+    argv: [systemctl, try-restart, --, "{{ item }}"]
+    expand_argument_vars: false
+  loop: "{{ patch_services }}"
+  tags: restart

@@ -1,0 +1,3 @@
+---
+# kopsrun sets it.
+restart_units: []
