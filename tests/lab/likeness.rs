@@ -1,9 +1,10 @@
 //! An empty machine with a newer system becomes a node like the others, or the plan says why not. Needs root and the lab.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES};
+use crate::machines::{TestLab, events};
 use crate::nodes::falls_silent;
+use serde_json::Value;
 
 const SMALL: [&str; 3] = ["node1", "node4", "node5"];
 const REPLACE: [&str; 4] = [
@@ -217,19 +218,25 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
     cluster.0.sh("node4", "systemctl stop kubelet");
     falls_silent(&cluster, "node4");
     let lab = &cluster.0;
-    let node = |field: &str| cluster.kubectl(&["get", "node", "node4", &format!("-o=jsonpath={{{field}}}")]);
+    let node = |field: &str| {
+        cluster.kubectl(&["get", "node", "node4", &format!("-o=jsonpath={{{field}}}")])
+    };
     let old = node(".metadata.uid");
     let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
-    let move_to = |address: &str| lab.write("inventory.yml", &inventory.replace("10.99.0.14", address));
+    let move_to =
+        |address: &str| lab.write("inventory.yml", &inventory.replace("10.99.0.14", address));
     let fenced = [&REPLACE[..], &["--fenced"]].concat();
 
     move_to("10.99.0.15");
-    lab.kopsrun(&fenced).says(5, &["10.99.0.15 is the address of the node node5"]);
+    lab.kopsrun(&fenced)
+        .says(5, &["10.99.0.15 is the address of the node node5"]);
 
     move_to("10.99.0.16");
     lab.sh("node6", "hostname node4");
-    lab.kopsrun(&REPLACE)
-        .says(5, &["may still run at 10.99.0.14", "replace-node node4 --fenced"]);
+    lab.kopsrun(&REPLACE).says(
+        5,
+        &["may still run at 10.99.0.14", "replace-node node4 --fenced"],
+    );
     assert_eq!(node(".metadata.uid"), old);
     lab.sh("node6", "[ ! -e /etc/kubernetes ]");
 
@@ -239,6 +246,70 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
     // The lab's own check finds a machine by its node's name, so kubectl has to do here.
     cluster.kubectl(&["wait", "nodes", "--all", "--for=condition=Ready"]);
     assert_eq!(lab.succeed(&["node", "diff", "node4", "node5"]).stdout, "");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn worker_replacement_is_finished_from_another_controller() {
+    let mut cluster = start_cluster("like-colleague", "kubespray", &SMALL);
+    cluster.kubectl(&["label", "node", "node4", "rack=seven"]);
+    cluster.0.start_newer_machine("node4");
+    let lab = &cluster.0;
+    lab.kill_after(&REPLACE, "delete-node");
+    let killed = lab.runs().pop().expect("a run");
+    let changes = Vec::from_iter(
+        events(&killed)
+            .into_iter()
+            .filter(|event| event["status"] == "changed"),
+    );
+    for task in [
+        KUBELET,
+        "/usr/local/bin/kubelet",
+        "Enable and restart the container runtime",
+    ] {
+        let is_named = |event: &&Value| {
+            event["task"]
+                .as_str()
+                .is_some_and(|name| name.contains(task))
+        };
+        assert!(
+            changes
+                .iter()
+                .find(is_named)
+                .is_some_and(|event| event["host"] == "node4"),
+            "{task}"
+        );
+    }
+
+    // The other controller has none of the records.
+    let aside = lab.home().join("first-controller");
+    std::fs::rename(lab.state(), &aside).expect("moved");
+    let keys = |prefix| lab.etcdctl("node1", &["get", "--prefix", "--keys-only", prefix]);
+    cluster.until("the lock has expired", || {
+        keys("/kopsrun/lock").trim().is_empty()
+    });
+    lab.kopsrun(&["replace-node", "node4", "--plan"])
+        .says(0, &["unfinished work on node4"]);
+    lab.succeed(&REPLACE);
+    let rack = || {
+        cluster.kubectl(&[
+            "get",
+            "node",
+            "node4",
+            "-o=jsonpath={.metadata.labels.rack}",
+        ])
+    };
+    assert_eq!(rack(), "seven");
+    assert_eq!(keys("/kopsrun/intents").trim(), "");
+    assert_healthy(&cluster, "the colleague's run");
+
+    // What the first controller remembers is over.
+    cluster.kubectl(&["label", "node", "node4", "--overwrite", "rack=eight"]);
+    std::fs::remove_dir_all(lab.state()).expect("removed");
+    std::fs::rename(&aside, lab.state()).expect("moved");
+    lab.kopsrun(&["resume", "--yes"])
+        .says(5, &["node4 is healthy"]);
+    assert_eq!(rack(), "eight");
 }
 
 #[test]

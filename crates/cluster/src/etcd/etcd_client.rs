@@ -398,6 +398,18 @@ impl EtcdCluster {
         .map(drop)
     }
 
+    /// Deletes a key, if it exists.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
+    pub async fn delete(&self, key: &str) -> Result<(), EtcdError> {
+        self.call_any_member("delete a key", CALL, |mut client| async move {
+            client.delete(key, None).await
+        })
+        .await
+        .map(drop)
+    }
+
     /// Reads a key linearizably from one member, which proves that this member serves the data.
     ///
     /// # Errors

@@ -1,20 +1,62 @@
 //! What an earlier try set out to do, where the cluster can no longer tell: the labels of a deleted node, the id of a removed member.
 //!
-//! A plan names its intents (`PlanPart::with_intent_file`), and the driver writes them into the run record before the first change.
+//! A plan names its intents, and the driver writes them down before the first change. One about a node goes into etcd, so that a colleague can
+//! finish the work from another controller. The run record has them all: it counts where etcd can't be asked, or had no quorum then.
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::OperationStop;
 use crate::engine::{RunContext, StepFailure, run_identity};
-use jiff::Timestamp;
-use kopsrun_journal::{RunEnd, RunState, RunSummary};
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::EtcdCluster;
+use kopsrun_journal::{EventSink, LockHolder, RunEnd, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::sync::Arc;
 
 /// The commands whose runs finish each other's work, so steps below them look for their records.
 pub(crate) const ADD_NODE: &str = "add-node";
 pub(crate) const REPLACE_NODE: &str = "replace-node";
 pub(crate) const NODE_JOINS: [&str; 2] = [ADD_NODE, REPLACE_NODE];
 pub(crate) const RECOVER_ETCD: &str = "etcd recover";
+
+/// After this time, only the controller that has the run's record goes on with an intent in etcd: nobody else can dismiss that run.
+const SHARED_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);
+/// A file of the run record. It says that etcd has got the run's intents about nodes, and so knows whether they still count.
+const SHARED: &str = "intents-in-etcd";
+
+/// What a plan wants written down.
+#[derive(Clone)]
+pub(crate) struct PlanIntent {
+    /// Its name in the run record.
+    pub(crate) file: &'static str,
+    /// None: it is about the whole cluster, and stays in the run record.
+    pub(crate) node: Option<String>,
+    pub(crate) content: Json,
+}
+
+/// The value of an intent's key.
+#[derive(Serialize, Deserialize)]
+struct SharedIntent<T> {
+    holder: LockHolder,
+    written: Timestamp,
+    intent: T,
+}
+
+/// The etcd that keeps the intents, and the keys that this run has read or written.
+#[derive(Default)]
+pub(super) struct IntentStore {
+    pub(super) etcd: Option<Arc<EtcdCluster>>,
+    keys: BTreeSet<String>,
+}
+
+fn intent_key(file: &str, node: &str) -> String {
+    format!("/kopsrun/intents/{node}/{file}")
+}
 
 /// The file of that run, if it has one.
 ///
@@ -63,12 +105,15 @@ impl RunContext {
         &self,
         commands: &[&str],
         file: &str,
-        is_meant: impl Fn(&T) -> bool,
+        is_meant: impl Fn(&RunSummary, &T) -> bool,
     ) -> Result<Option<T>, StepFailure> {
         for run in self.list_tries(commands, Timestamp::UNIX_EPOCH)? {
-            let is_over = run.meta.id != self.run.id() && run.state == RunState::Ended(RunEnd::Done);
+            let is_over =
+                run.meta.id != self.run.id() && run.state == RunState::Ended(RunEnd::Done);
             match read_intent(&self.site, &run.meta.id, file) {
-                Ok(Some(intent)) if is_meant(&intent) => return Ok((!is_over).then_some(intent)),
+                Ok(Some(intent)) if is_meant(&run, &intent) => {
+                    return Ok((!is_over).then_some(intent));
+                }
                 Ok(_) => {}
                 // It may have finished the work of all runs before it.
                 Err(_) if is_over => break,
@@ -76,5 +121,99 @@ impl RunContext {
             }
         }
         Ok(None)
+    }
+
+    /// The same for an intent about a node, whichever controller has written it. `node_of` says which node an intent is about.
+    ///
+    /// # Errors
+    /// As [`Self::find_intent`], or etcd doesn't answer.
+    pub(crate) async fn find_node_intent<T: DeserializeOwned>(
+        &self,
+        (file, node): (&str, &str),
+        node_of: impl Fn(&T) -> &str,
+    ) -> Result<Option<T>, StepFailure> {
+        let mut store = self.intents.lock().await;
+        let key = intent_key(file, node);
+        if let Some(etcd) = &store.etcd
+            && let Some(value) = etcd.get(&key).await?
+        {
+            let shared: SharedIntent<T> = serde_json::from_slice(&value).map_err(|error| {
+                StepFailure::new(format!(
+                    "what an earlier run set out to do can't be read: the etcd key {key}: {error}"
+                ))
+                .hint("to plan from the cluster as it is now, delete that key with etcdctl")
+            })?;
+            let is_new = store.keys.insert(key);
+            let counts = match kopsrun_journal::summary(&self.site.runs, &shared.holder.run) {
+                Some(run) => run.state != RunState::Ended(RunEnd::Done),
+                None if Timestamp::now().duration_since(shared.written) > SHARED_FOR => false,
+                None => {
+                    if is_new {
+                        self.inform(
+                            None,
+                            format!(
+                                "continuing the unfinished work on {node} of {}",
+                                shared.holder
+                            ),
+                        );
+                    }
+                    true
+                }
+            };
+            if counts && node_of(&shared.intent) == node {
+                return Ok(Some(shared.intent));
+            }
+        }
+        // etcd had it and has it no more: somebody has finished the work.
+        let is_finished = |run: &RunSummary| {
+            store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists()
+        };
+        let is_over = Cell::new(false);
+        let found = self.find_intent(&NODE_JOINS, file, |run, intent| {
+            is_over.set(is_finished(run));
+            node_of(intent) == node
+        })?;
+        Ok(found.filter(|_| !is_over.get()))
+    }
+
+    /// # Errors
+    /// The record or etcd can't be written. Nothing was changed then.
+    pub(crate) async fn write_intents(&self, intents: &[PlanIntent]) -> Result<(), OperationStop> {
+        let mut store = self.intents.lock().await;
+        for intent in intents {
+            self.run
+                .write_file(intent.file, format!("{:#}", intent.content).as_bytes())?;
+            if let (Some(node), Some(etcd)) = (&intent.node, &store.etcd) {
+                let shared = SharedIntent {
+                    holder: LockHolder::from_run(self.run.meta()),
+                    written: Timestamp::now(),
+                    intent: &intent.content,
+                };
+                let key = intent_key(intent.file, node);
+                etcd.put(&key, json!(shared).to_string().as_bytes())
+                    .await
+                    .map_err(StepFailure::from)?;
+                store.keys.insert(key);
+                self.run.write_file(SHARED, b"")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// When the work is done. `reconnect` is for the case that the members which this run knew are gone by now.
+    pub(crate) async fn delete_intents(
+        &self,
+        reconnect: impl AsyncFn() -> Result<EtcdCluster, StepFailure>,
+    ) {
+        let store = std::mem::take(&mut *self.intents.lock().await);
+        for key in &store.keys {
+            if let Some(etcd) = &store.etcd
+                && etcd.delete(key).await.is_err()
+                && let Err(why) =
+                    async { Ok::<_, StepFailure>(reconnect().await?.delete(key).await?) }.await
+            {
+                self.warn(None, format!("delete the etcd key {key} with etcdctl, or other controllers take this work for unfinished: {why}"));
+            }
+        }
     }
 }

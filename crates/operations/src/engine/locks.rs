@@ -29,6 +29,7 @@ impl RunContext {
     pub(crate) async fn lock_etcd(&self, etcd: &Arc<EtcdCluster>) -> Result<String, OperationStop> {
         let value = serde_json::to_string(&LockHolder::from_run(self.run.meta()));
         let value = value.unwrap_or_default();
+        self.intents.lock().await.etcd = Some(Arc::clone(etcd));
         if self.mode.plan_only {
             return Ok(value);
         }

@@ -1,5 +1,6 @@
 //! What an operation is going to do: notes for the operator, and steps in their order.
 
+use super::intents::PlanIntent;
 use super::{SharedStep, planned_step, step};
 use kopsrun_journal::PlannedStep;
 
@@ -26,8 +27,8 @@ pub(crate) struct PlanPart {
     /// As the plan shows them. With `--plan` there may be some that have no entry in `steps`, because their host is not connected.
     pub(crate) planned: Vec<PlannedStep>,
     pub(crate) steps: Vec<SharedStep>,
-    /// Files of the run record that are written before the first change: name and content.
-    pub(crate) intents: Vec<(&'static str, Vec<u8>)>,
+    /// They are written down before the first change.
+    pub(crate) intents: Vec<PlanIntent>,
 }
 
 impl PlanPart {
@@ -55,14 +56,18 @@ impl PlanPart {
         parts.fold(Self::default(), Self::followed_by)
     }
 
-    /// With a file of the run, from which a later run learns what this one set out to do (`RunContext::find_intent`).
-    pub(crate) fn with_intent_file(
+    /// With what a later run can't read from the cluster (`engine::intents`). `node`: the one that it is about, if any.
+    pub(crate) fn with_intent(
         mut self,
-        name: &'static str,
+        file: &'static str,
+        node: Option<&str>,
         intent: &impl serde::Serialize,
     ) -> Self {
-        self.intents
-            .push((name, serde_json::to_vec_pretty(intent).unwrap_or_default()));
+        self.intents.push(PlanIntent {
+            file,
+            node: node.map(str::to_owned),
+            content: serde_json::json!(intent),
+        });
         self
     }
 

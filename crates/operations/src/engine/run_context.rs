@@ -2,6 +2,7 @@
 
 use super::StepFailure;
 use super::cluster_site::ClusterSite;
+use super::intents::IntentStore;
 use super::tagged_playbook::StepFileRun;
 use super::wait::WaitControl;
 use kopsrun_cluster::ClusterLock;
@@ -30,6 +31,7 @@ pub struct RunContext {
     /// Cancelled by Ctrl-C.
     pub(crate) stop: CancellationToken,
     pub(super) lease: Arc<Mutex<Option<ClusterLock>>>,
+    pub(super) intents: Arc<Mutex<IntentStore>>,
     /// Its events are dropped.
     is_preview: bool,
 }
@@ -54,6 +56,7 @@ impl RunContext {
             mode,
             stop,
             lease: Arc::default(),
+            intents: Arc::default(),
             is_preview: false,
         }
     }
@@ -70,6 +73,7 @@ impl RunContext {
     pub(crate) fn for_preview(&self) -> Self {
         let mut cx = self.clone();
         (cx.mode.plan_only, cx.is_preview) = (true, true);
+        cx.intents = Arc::default();
         cx
     }
 

@@ -121,7 +121,7 @@ impl AddOptions {
     ) -> Result<NodeParts, StepFailure> {
         let nodes = kube.nodes().await?;
         let now = node::find(&cx.site, &nodes, host);
-        let before = state_before_replacement(cx, host, now)?;
+        let before = state_before_replacement(cx, host, now).await?;
         let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {
             Some(uid) if *uid == before.uid => {
                 is_unconfirmed || node::lacks_node(&cx.site, host).await

@@ -5,6 +5,7 @@ use crate::engine::{
     self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, shown_plan,
 };
 use crate::facts::api_route;
+use crate::facts::etcd::status;
 use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use tracing::Instrument;
 
@@ -33,11 +34,13 @@ pub(crate) async fn execute_locked<O: Operation>(
             return Ok(operation.report_plan());
         }
         confirm_plan(cx, &plan).await?;
-        for (name, content) in &plan.part.intents {
-            cx.run.write_file(name, content)?;
-        }
+        cx.write_intents(&plan.part.intents).await?;
     }
     let ended = engine::run(&plan.part.steps, cx, &cx.stop).await?;
+    if ended.is_done() && !cx.mode.plan_only {
+        let reconnect = async || Ok(status::open(&cx.site).await?.0);
+        Box::pin(cx.delete_intents(reconnect)).await;
+    }
     Box::pin(operation.report(cx, &facts, ended)).await
 }
 

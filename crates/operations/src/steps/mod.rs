@@ -29,6 +29,16 @@ use crate::facts::etcd::status::open;
 use kopsrun_journal::EventSink;
 use std::sync::Arc;
 
+/// As [`lock_cluster`], but also a plan connects to etcd, which may have the intent of an earlier run.
+pub(crate) async fn lock_cluster_for_intents(cx: &RunContext) -> Result<(), OperationStop> {
+    if cx.mode.plan_only
+        && let Ok((etcd, _)) = open(&cx.site).await
+    {
+        cx.lock_etcd(&Arc::new(etcd)).await?;
+    }
+    lock_cluster(cx).await
+}
+
 /// Takes the cluster lock, where the inventory says how etcd is reached. Elsewhere the run goes on with a warning.
 pub(crate) async fn lock_cluster(cx: &RunContext) -> Result<(), OperationStop> {
     if cx.mode.plan_only {

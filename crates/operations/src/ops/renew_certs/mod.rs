@@ -127,7 +127,7 @@ impl Operation for RenewOptions {
                     hosts.map(|host| steps::renew_node::step(renewal, host)),
                 ))
                 .ends_with(Some(steps::verify::step(renewal)))
-                .with_intent_file(INTENT, &renewal.intent);
+                .with_intent(INTENT, None, &renewal.intent);
         }
         Ok(OperationPlan::new("Renew certificates", part))
     }

@@ -33,7 +33,7 @@ pub(super) async fn former_addresses(
     }
     let nodes = kube.nodes().await?;
     let now = node::find(&cx.site, &nodes, node);
-    let before = join::state_before_replacement(cx, node, now)?;
+    let before = join::state_before_replacement(cx, node, now).await?;
     Ok(before.former_addresses(cx).await)
 }
 

@@ -29,7 +29,7 @@ pub(super) async fn build_steps(
     let mut all = kube.nodes().await?;
     let now = node::find(&cx.site, &all, &options.node).cloned();
     let now = now.as_ref();
-    let before = join::state_before_replacement(cx, &options.node, now)?;
+    let before = join::state_before_replacement(cx, &options.node, now).await?;
     let is_meant = |host| join::is_meant_as_node(&cx.site, &all, host);
     if member
         && before.uid.is_empty()
@@ -75,8 +75,7 @@ pub(super) async fn build_steps(
         if leaves {
             part = remove::build_steps(cx, &leaving, kube).await?.0;
         }
-        part.intents.push(before.as_run_file());
-        Ok::<_, StepFailure>(part)
+        Ok::<_, StepFailure>(before.add_as_intent(part))
     };
     if target != options.node {
         let joining = join::build_steps(cx, request, &all, kube).await?;

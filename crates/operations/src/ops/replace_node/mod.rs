@@ -11,7 +11,7 @@ use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
-use crate::steps::lock_cluster;
+use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
 use crate::steps::order::{MemberParts, NodeParts, order_steps};
 use crate::steps::{drain, host_key, readiness};
@@ -167,7 +167,7 @@ impl ReplaceOptions {
             && let Some(kube) = node::open_if_there(&cx.site).await?
         {
             let (_, key) = host_key::enter(cx, new, &self.key_consent()).await?;
-            lock_cluster(cx).await?;
+            lock_cluster_for_intents(cx).await?;
             let machine = NewMachine {
                 has_member: false,
                 is_unconfirmed: key.is_some(),

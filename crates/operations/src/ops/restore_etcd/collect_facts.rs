@@ -283,5 +283,5 @@ fn last_seen(
 
 /// What the newest restore that came to no end had decided.
 pub(crate) fn find_earlier_intent(cx: &RunContext) -> Result<Option<RestoreIntent>, StepFailure> {
-    cx.find_intent(&[COMMAND, intents::RECOVER_ETCD], INTENT, |_| true)
+    cx.find_intent(&[COMMAND, intents::RECOVER_ETCD], INTENT, |_, _| true)
 }

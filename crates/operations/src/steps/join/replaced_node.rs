@@ -1,8 +1,8 @@
 //! What a node was like before it was replaced. Its successor gets its labels and taints.
 
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::PlanPart;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::intents;
+use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::former_address;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
@@ -30,14 +30,14 @@ pub(crate) struct ReplacedNode {
 }
 
 /// What the node was like before the first run that replaces it: as it is now, or as an interrupted run has written it down.
-pub(crate) fn state_before_replacement(
+pub(crate) async fn state_before_replacement(
     cx: &RunContext,
     node: &str,
     now: Option<&Node>,
 ) -> Result<ReplacedNode, StepFailure> {
-    let earlier = cx.find_intent(&intents::NODE_JOINS, BEFORE, |before: &ReplacedNode| {
-        before.node == node
-    })?;
+    let earlier = cx
+        .find_node_intent((BEFORE, node), |before: &ReplacedNode| &before.node)
+        .await?;
     Ok(earlier.unwrap_or_else(|| ReplacedNode {
         node: node.to_owned(),
         uid: now
@@ -80,7 +80,7 @@ impl ReplacedNode {
     }
 
     /// To be written down before the first change.
-    pub(crate) fn as_run_file(&self) -> (&'static str, Vec<u8>) {
-        (BEFORE, serde_json::to_vec_pretty(self).unwrap_or_default())
+    pub(crate) fn add_as_intent(&self, part: PlanPart) -> PlanPart {
+        part.with_intent(BEFORE, Some(&self.node), self)
     }
 }

@@ -9,7 +9,6 @@ use super::steps::prepare::find_docker_packages;
 use super::{issue_certificates, member_urls};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{GROUP, is_member};
-use crate::engine::intents;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::certs::etcd_files::named_paths;
 use crate::facts::certs::etcd_member_certs::{self, LiveAuthorities};
@@ -535,11 +534,10 @@ pub(super) async fn facts(
     let (view, term_stable) = view(&access.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let node = access.place(&cx.site, &access.node, &members)?;
-    let earlier = cx.find_intent(
-        &intents::NODE_JOINS,
-        super::intent_file(&cx.site),
-        |intent: &MembershipIntent| intent.node == access.node,
-    )?;
+    let name = (super::intent_file(&cx.site), access.node.as_str());
+    let earlier = cx
+        .find_node_intent(name, |intent: &MembershipIntent| &intent.node)
+        .await?;
     if !is_member(&cx.site, &access.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
             "{} is not an etcd member and is not in the group 'etcd'",

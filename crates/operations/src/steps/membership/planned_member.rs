@@ -73,7 +73,11 @@ impl PlannedMember {
             planned: planned.collect(),
             ..PlanPart::default()
         }
-        .with_intent_file(intent_file(&self.cx.site), &plan.intent(&facts));
+        .with_intent(
+            intent_file(&self.cx.site),
+            Some(&plan.intent(&facts).node),
+            &plan.intent(&facts),
+        );
         let Some(remote) = access.remotes.get(options.target_host()).cloned() else {
             return (part, None);
         };
