@@ -141,7 +141,7 @@ pub fn main() -> ExitCode {
     };
     let work = std::panic::AssertUnwindSafe(|| dispatch(&cli.verb, &context));
     match std::panic::catch_unwind(work) {
-        // The panic has told itself on standard error.
+        // The panic has printed itself on standard error.
         Err(_) => ExitCode::from(UNEXPECTED),
         // However the command took the missing answer, the person has interrupted it.
         Ok(_) if prompt::was_interrupted() => ExitKind::Interrupted.into(),

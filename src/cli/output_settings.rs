@@ -127,7 +127,7 @@ fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(),
     Ok(())
 }
 
-/// A callback beside the one for standard output. What isn't known is told and left out, as in Ansible.
+/// A callback beside the one for standard output. What isn't known is reported and left out, as in Ansible.
 fn add_callback(settings: &mut CallbackSettings, name: &str, context: &CommandContext) {
     let config = &context.config;
     match name {

@@ -1,4 +1,4 @@
-//! What is told on standard error beside an answer on standard output: how far a transfer is, and warnings.
+//! What is reported on standard error beside an answer on standard output: how far a transfer is, and warnings.
 
 use crate::journal::{EventSink, RunEvent};
 use crate::output::result_text::escape_control;

@@ -269,7 +269,7 @@ fn from_file(
     Ok(password)
 }
 
-/// What a script prints. One whose name ends with `-client` (before its extension) is told the id.
+/// What a script prints. One whose name ends with `-client` (before its extension) is given the ID.
 fn run_password_script(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliFailure> {
     let mut command = Command::new(path);
     let client = path

@@ -9,7 +9,7 @@ use crate::runner::{ActionCall, TaskResult};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-/// Progress isn't told: a task has one result.
+/// Progress isn't reported: a task has one result.
 #[derive(Default)]
 struct WarningSink(Mutex<Vec<String>>);
 

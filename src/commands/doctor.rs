@@ -78,7 +78,7 @@ fn draw(findings: &[DoctorFinding], all: bool) -> ReportText {
             FindingState::Warning => (LineTone::ATTENTION, "warning"),
             FindingState::Bad => (LineTone::Bad, "BAD"),
         };
-        for cause in group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.told))) {
+        for cause in group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.message))) {
             let lead = vec![
                 (tone, format!("{state:<STATE_WIDTH$}")),
                 (LineTone::Strong, format!("{check:<check_width$}")),
@@ -122,11 +122,11 @@ mod tests {
 
     #[test]
     fn each_cause_and_each_hint_is_shown_once() {
-        let finding = |about: &str, what, state, told: &str, advice: &str| DoctorFinding {
+        let finding = |about: &str, what, state, message: &str, advice: &str| DoctorFinding {
             about: about.to_owned(),
             what,
             state,
-            told: told.to_owned(),
+            message: message.to_owned(),
             advice: vec![advice.to_owned()],
         };
         let findings = [

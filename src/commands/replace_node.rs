@@ -69,12 +69,12 @@ pub(crate) struct ReplaceNode {
 
 pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, CliFailure> {
     let mut operation = args.operation.clone();
-    let home = args.with.as_deref().unwrap_or(&args.node);
+    let target = args.with.as_deref().unwrap_or(&args.node);
     // Only the operation accepts the key of the machine that it replaces, after it has looked at it.
     operation
         .connection
         .accept_new_host_key
-        .retain(|host| host != home);
+        .retain(|host| host != target);
     let options = ReplaceOptions {
         node: args.node.clone(),
         with: args.with.clone(),
@@ -85,7 +85,7 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
             .connection
             .accept_new_host_key
             .iter()
-            .any(|host| host == home),
+            .any(|host| host == target),
         host_key: args.host_key.clone(),
         drain: args.draining.settings(),
         fenced: args.fenced,

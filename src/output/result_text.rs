@@ -14,7 +14,7 @@ const GREY: &str = "1;30";
 /// A terminal gets what is written.
 static WATCHED: AtomicBool = AtomicBool::new(false);
 
-/// Told once, by who knows the terminal.
+/// Set once, by the code that knows the terminal.
 pub fn set_terminal(yes: bool) {
     WATCHED.store(yes, Ordering::Relaxed);
 }

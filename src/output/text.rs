@@ -15,7 +15,7 @@ pub struct TextStyle {
     pub color: bool,
     /// Standard output is a terminal.
     pub terminal: bool,
-    /// Only what fails is told, and how the run ends.
+    /// Only what fails is reported, and how the run ends.
     pub quiet: bool,
     /// Width of banners.
     pub columns: usize,

@@ -87,7 +87,7 @@ fn every_fault_is_found_and_named() {
             one["about"] == about
                 && one["what"] == what
                 && one["state"] == state
-                && one["told"]
+                && one["message"]
                     .as_str()
                     .is_some_and(|told| told.contains(words))
         };

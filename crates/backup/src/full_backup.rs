@@ -30,7 +30,7 @@ pub enum SnapshotSource<'a> {
     /// A checked snapshot file, made from the data of a stopped member. It is moved into the set.
     File {
         path: &'a Path,
-        told: Box<SnapshotManifest>,
+        snapshot_manifest: Box<SnapshotManifest>,
     },
 }
 
@@ -101,7 +101,7 @@ pub async fn take(
         SnapshotSource::Member { etcd, source } => snapshot_into(part, etcd, source, sink).await?,
         SnapshotSource::File {
             path,
-            told: manifest,
+            snapshot_manifest: manifest,
         } => {
             let place = part.entry(&manifest.file);
             fs::rename(path, &place).map_err(BackupError::io(&place))?;

@@ -34,7 +34,7 @@ pub struct ClusterReading {
     pub backup: Result<(), String>,
 }
 
-/// Something that people and machines are told.
+/// A notification for people and machines.
 #[derive(Debug)]
 pub enum HealingEvent<'a> {
     /// Nothing can be seen: the API server doesn't answer.

@@ -178,7 +178,7 @@ struct NodeReplay {
     nodes: BTreeMap<String, NodeSnapshot>,
     records: BTreeMap<String, NodeIncident>,
     fleet_state: FleetState,
-    /// What held nodes back, as it was told last.
+    /// What held nodes back, as it was reported last.
     held: BTreeMap<String, String>,
     simulated_actions: Vec<SimulatedAction>,
 }
@@ -327,12 +327,12 @@ impl Environment for ReplayState {
         record: Option<&NodeIncident>,
     ) -> Result<bool, String> {
         let mut state = self.state();
-        let told =
+        let reported =
             before.is_some_and(|record| matches!(record.phase, IncidentPhase::NeedsHuman { .. }));
         match record {
             Some(record) => {
                 if let IncidentPhase::NeedsHuman { why } = &record.phase
-                    && !told
+                    && !reported
                 {
                     let (at, node) = (state.now, node.to_owned());
                     let what = format!("needs manual action: {why}");
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_past_tells_what_settings_would_do() {
+    async fn replay_shows_what_settings_would_do() {
         let settings: HealSettings = serde_json::from_str(SETTINGS).expect("settings");
         let lines = [
             line(0, "a", "True"),
@@ -431,7 +431,7 @@ mod tests {
         ];
         let changes = read(&lines.join("\n")).expect("a history");
         let simulated_actions = replay(settings, &changes).await;
-        let told: Vec<String> = simulated_actions
+        let reported: Vec<String> = simulated_actions
             .iter()
             .map(|simulated_action| {
                 format!(
@@ -442,7 +442,7 @@ mod tests {
             })
             .collect();
         assert_eq!(
-            told,
+            reported,
             [
                 "06 isolate the node: Ready: Ready is Unknown",
                 "06 restart kubelet: Ready: Ready is Unknown",
@@ -455,7 +455,7 @@ mod tests {
         assert_eq!(number, 1);
     }
 
-    /// Its label was changed, or the settings: it stayed out of service, and nobody was told.
+    /// Its label was changed, or the settings: it stayed out of service, and nobody was notified.
     #[tokio::test]
     async fn a_node_that_no_rule_is_about_any_more_is_given_back() {
         let settings: HealSettings = serde_json::from_str(SETTINGS).expect("settings");

@@ -24,7 +24,7 @@ pub struct Reporter {
     notifier: Arc<Notifier>,
     /// A plan is shown to who asked for it, and to nobody else.
     quiet: bool,
-    /// What was said of each node last: only changes are told.
+    /// What was said of each node last: only changes are reported.
     said: Mutex<BTreeMap<String, String>>,
     seen: Mutex<BTreeMap<String, NodeSnapshot>>,
 }
@@ -112,7 +112,7 @@ impl Reporter {
         }
         for decision in &round.decisions {
             let node = &decision.node;
-            let mut told = decision.verdict.to_string();
+            let mut summary = decision.verdict.to_string();
             match &decision.verdict {
                 Diagnosis::Unknown(why) => {
                     firing.insert((NotifyOccasion::CheckBroken, node.clone()), why.clone());
@@ -152,7 +152,7 @@ impl Reporter {
                 );
             }
             if let Some(IncidentPhase::NeedsHuman { why }) = record.map(|record| &record.phase) {
-                told = format!("{told}; needs manual action: {why}");
+                summary = format!("{summary}; needs manual action: {why}");
                 let because = record.map(|r| r.why.as_str()).unwrap_or_default();
                 let text = format!("{why}; original failure: {because}");
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);
@@ -161,14 +161,14 @@ impl Reporter {
                 (&decision.course, decision.blocked.first())
             {
                 let what = self.describe_action(record, *act);
-                told = format!(
-                    "{told}; '{what}' is blocked by {}: {}",
+                summary = format!(
+                    "{summary}; '{what}' is blocked by {}: {}",
                     blocked.guard, blocked.why
                 );
             }
             let quiet = decision.verdict == Diagnosis::Well && record.is_none();
-            if self.record_if_new(node, if quiet { "" } else { &told }, false) && !quiet {
-                self.log_and_record_event(nodes, node, "HealSees", &told, true);
+            if self.record_if_new(node, if quiet { "" } else { &summary }, false) && !quiet {
+                self.log_and_record_event(nodes, node, "HealSees", &summary, true);
                 self.write(&json!({ "sees": decision.verdict.to_string(), "node": node, "blocked": decision.blocked }));
             }
         }

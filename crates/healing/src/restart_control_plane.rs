@@ -49,13 +49,13 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
         if answers(site).await {
             silent = None;
         } else if silent.get_or_insert_with(Instant::now).elapsed() >= limit {
-            let told = match start_one(site).await {
+            let outcome = match start_one(site).await {
                 Ok(done) => format!("the API server is down: {done}"),
                 Err(why) => format!("the API server is down, and no service was restarted: {why}"),
             };
-            if told != said {
-                tracing::warn!("{told}");
-                said = told;
+            if outcome != said {
+                tracing::warn!("{outcome}");
+                said = outcome;
             }
         }
         sleep(EVERY).await;
@@ -64,15 +64,22 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
 
 async fn answers(site: &ClusterSite) -> bool {
     let ask = async { node::open(site).await.ok()?.readyz().await.ok() };
-    timeout(ANSWER, ask).await.is_ok_and(|told| told.is_some())
+    timeout(ANSWER, ask)
+        .await
+        .is_ok_and(|outcome| outcome.is_some())
 }
 
 /// What was done, or why nothing is.
 async fn start_one(site: &ClusterSite) -> Result<String, String> {
-    let planes = groups::control_plane_hosts(site);
-    let hosts = join_all(planes.iter().map(|host| find_stopped_parts(site, host))).await;
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let hosts = join_all(
+        control_plane_hosts
+            .iter()
+            .map(|host| find_stopped_parts(site, host)),
+    )
+    .await;
     let hosts: Vec<PlaneServices> = hosts.into_iter().flatten().collect();
-    if hosts.len() * 2 <= planes.len() {
+    if hosts.len() * 2 <= control_plane_hosts.len() {
         return Err(
             "at least half of the control-plane nodes are unreachable: the problem may be the controller's own network"
                 .to_owned(),

@@ -29,7 +29,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Alertmanager repeats what is firing every four hours unless told otherwise.
+/// Alertmanager repeats what is firing every four hours by default.
 const ALERTS: Duration = Duration::from_hours(5);
 /// The key of the leader in etcd.
 const LEADER: &str = "/kopsrun/heal/leader";

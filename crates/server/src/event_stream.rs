@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 const LOOK: Duration = Duration::from_millis(200);
-/// Read at once; a record of hours is told piece by piece.
+/// Read at once; a record of hours is reported piece by piece.
 const PIECE: u64 = 256 << 10;
 
 struct EventStreamReader {
@@ -23,7 +23,7 @@ struct EventStreamReader {
     /// Up to here everything was seen before.
     seen: Option<u64>,
     over: bool,
-    /// Who only looks on isn't told what tasks have returned: there may be keys in it.
+    /// A viewer isn't shown what tasks have returned: there may be keys in it.
     results: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A run as it is told in one line, and on one page: what it is going to do, how far it came, what went wrong and what can follow.
+//! A run as it is reported in one line, and on one page: what it is going to do, how far it came, what went wrong and what can follow.
 
 use super::run_registry;
 use indexmap::IndexMap;
@@ -9,7 +9,7 @@ use kopsrun_journal::{
 };
 use serde::Serialize;
 
-/// Results that are told one by one in each task; the others are counted.
+/// Results that are reported one by one in each task; the others are counted.
 const TOLD: usize = 40;
 
 /// One line of the list of runs.
@@ -31,9 +31,13 @@ impl RunRow {
         Self::from_meta(&run.meta, run.last, run.state.name(), false)
     }
 
-    pub fn from_shared_run(told: &run_registry::SharedRun, now: Timestamp) -> Self {
-        let state = if told.is_lost(now) { "lost" } else { "running" };
-        Self::from_meta(&told.meta, told.seen, state, true)
+    pub fn from_shared_run(reported: &run_registry::SharedRun, now: Timestamp) -> Self {
+        let state = if reported.is_lost(now) {
+            "lost"
+        } else {
+            "running"
+        };
+        Self::from_meta(&reported.meta, reported.seen, state, true)
     }
 
     fn from_meta(meta: &RunMeta, last: Timestamp, state: &'static str, elsewhere: bool) -> Self {
@@ -223,14 +227,14 @@ impl RunDetails {
                 hints,
                 ..
             } => {
-                let told = HostOutcome {
+                let reported = HostOutcome {
                     host: host.clone(),
                     status: *status,
                     item: item.clone(),
                     message: message.clone(),
                     hints: hints.clone(),
                 };
-                self.task().count(told);
+                self.task().count(reported);
             }
             RunEvent::Stats { hosts, .. } => {
                 for (host, counts) in hosts {
@@ -300,8 +304,8 @@ impl RunDetails {
 }
 
 impl TaskDetails {
-    fn count(&mut self, told: HostOutcome) {
-        match told.status {
+    fn count(&mut self, reported: HostOutcome) {
+        match reported.status {
             TaskStatus::Ok => self.ok += 1,
             TaskStatus::Changed => self.changed += 1,
             TaskStatus::Skipped => self.skipped += 1,
@@ -312,11 +316,11 @@ impl TaskDetails {
                 self.failed += 1;
             }
         }
-        let is_plain =
-            matches!(told.status, TaskStatus::Ok | TaskStatus::Skipped) && told.message.is_none();
+        let is_plain = matches!(reported.status, TaskStatus::Ok | TaskStatus::Skipped)
+            && reported.message.is_none();
         match (is_plain, self.results.len() < TOLD) {
             (true, _) => {}
-            (false, true) => self.results.push(told),
+            (false, true) => self.results.push(reported),
             (false, false) => self.more += 1,
         }
     }
@@ -350,7 +354,7 @@ mod tests {
     use kopsrun_journal::{RunEnd, RunMeta};
 
     #[test]
-    fn a_run_is_told_from_its_record() {
+    fn run_details_come_from_the_record() {
         let meta = RunMeta::new("remove-node", &["node4".to_owned()], Vec::new());
         let lines = r#"
             {"event":"plan","title":"Remove node4","steps":[

@@ -102,7 +102,7 @@ impl RunProcesses {
         let mut process = command
             .spawn()
             .map_err(|error| format!("cannot start kopsrun: {error}"))?;
-        let (told, ended) = watch::channel(None);
+        let (exit_sender, ended) = watch::channel(None);
         let stop = self.stop.child_token();
         let child = RunProcess {
             pid: process.id().unwrap_or_default(),
@@ -128,7 +128,7 @@ impl RunProcesses {
                 () = asked => None,
             };
             let said = said.lock().unwrap_or_else(PoisonError::into_inner);
-            told.send_replace(Some(ChildExit {
+            exit_sender.send_replace(Some(ChildExit {
                 code: status.and_then(|status| status.code()),
                 said: String::from_utf8_lossy(&said).into_owned(),
             }));

@@ -1,4 +1,4 @@
-//! Operations that go on, told to the other daemons: one that has lost its controller can be gone on with from another.
+//! Running operations, published to the other daemons: one that has lost its controller can be gone on with from another.
 //!
 //! What is shared is what the run is (verb, settings, no secrets), because an operation goes on from what is true of the cluster,
 //! never from what was recorded.
@@ -105,12 +105,12 @@ pub async fn publish(store: &dyn ScheduleStore, runs: &Path) -> Result<(), Strin
             .iter()
             .find(|(name, _)| *name == key)
             .map(|(_, text)| text);
-        let told = SharedRun {
+        let shared_run = SharedRun {
             meta: run.meta.clone(),
             seen: if waits { run.last } else { Timestamp::now() },
             waits,
         };
-        let text = serde_json::to_string(&told).map_err(|error| error.to_string())?;
+        let text = serde_json::to_string(&shared_run).map_err(|error| error.to_string())?;
         if before != Some(&text) {
             store
                 .put(&key, before.map(String::as_str), Some(&text))
@@ -135,47 +135,47 @@ pub async fn list_remote(
     here: &[RunSummary],
 ) -> Result<Vec<SharedRun>, String> {
     let known = store.list("runs/").await?;
-    let told = known
+    let shared_run = known
         .iter()
         .filter_map(|(_, text)| serde_json::from_str::<SharedRun>(text).ok());
-    let ours = |told: &SharedRun| here.iter().any(|run| run.meta.id == told.meta.id);
-    Ok(told.filter(|told| !ours(told)).collect())
+    let ours = |shared_run: &SharedRun| here.iter().any(|run| run.meta.id == shared_run.meta.id);
+    Ok(shared_run.filter(|shared_run| !ours(shared_run)).collect())
 }
 
 /// Have a record of another controller's run here, so that it can be gone on with.
 ///
 /// # Errors
-/// Nobody has told of it, its controller lives, or the record can't be written.
+/// Nobody has published it, its controller lives, or the record can't be written.
 pub async fn take_over(store: &dyn ScheduleStore, runs: &Path, id: &str) -> Result<(), String> {
     let text = store.get(&key(id)).await?;
-    let told: Option<SharedRun> = text.and_then(|text| serde_json::from_str(&text).ok());
-    let told = told.ok_or_else(|| format!("run {id} not found"))?;
-    if told.meta.id != id || told.meta.is_repeated() || told.meta.only_plans() {
+    let shared_run: Option<SharedRun> = text.and_then(|text| serde_json::from_str(&text).ok());
+    let shared_run = shared_run.ok_or_else(|| format!("run {id} not found"))?;
+    if shared_run.meta.id != id || shared_run.meta.is_repeated() || shared_run.meta.only_plans() {
         return Err(format!("run {id} is not an operation that can be resumed"));
     }
-    if !told.is_lost(Timestamp::now()) {
+    if !shared_run.is_lost(Timestamp::now()) {
         return Err(format!(
             "run {} is still running on {}",
-            told.meta.id, told.meta.host
+            shared_run.meta.id, shared_run.meta.host
         ));
     }
     // A path from the store must not choose the playbooks that run here.
-    if told.meta.steps.is_some() {
+    if shared_run.meta.steps.is_some() {
         return Err(format!(
             "run {id} uses step files on {}: run its command again, there or on another controller",
-            told.meta.host
+            shared_run.meta.host
         ));
     }
     // Each machine has an inventory of its own.
     let meta = RunMeta {
         inventory: Vec::new(),
-        options: localize_options(&told.meta.options).map_err(|name| {
+        options: localize_options(&shared_run.meta.options).map_err(|name| {
             format!(
                 "run {id} uses an option ({name}) that is only valid on {}: run its command again, there or on another controller",
-                told.meta.host
+                shared_run.meta.host
             )
         })?,
-        ..told.meta
+        ..shared_run.meta
     };
     kopsrun_journal::adopt(runs, meta).map_err(|error| error.to_string())
 }
@@ -237,9 +237,9 @@ mod tests {
 
         // Somebody has written what no daemon would.
         let forged = |change: fn(&mut RunMeta)| {
-            let mut told = others.clone();
-            change(&mut told.meta);
-            serde_json::to_string(&told).expect("JSON")
+            let mut shared_run = others.clone();
+            change(&mut shared_run.meta);
+            serde_json::to_string(&shared_run).expect("JSON")
         };
         let changes: [fn(&mut RunMeta); 7] = [
             |meta| meta.steps = Some("/tmp/steps".into()),

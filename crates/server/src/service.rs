@@ -161,7 +161,11 @@ impl ClusterService {
             .await
             .unwrap_or_default();
         let now = Timestamp::now();
-        lines.extend(others.iter().map(|told| RunRow::from_shared_run(told, now)));
+        lines.extend(
+            others
+                .iter()
+                .map(|shared_run| RunRow::from_shared_run(shared_run, now)),
+        );
         lines.sort_by(|a, b| (b.started, &b.id).cmp(&(a.started, &a.id)));
         lines.truncate(most);
         Ok(match user.role {

@@ -167,12 +167,12 @@ mod tests {
     use super::*;
 
     fn faults(text: &str) -> Vec<String> {
-        let told = |fault: &Diagnostic| {
+        let describe_fault = |fault: &Diagnostic| {
             let place = fault.place.as_ref().expect("a place");
             format!("{}:{} {}", place.line, place.column, fault.message)
         };
         let faults = read(text, Path::new("serve.yml")).expect_err("a mistake");
-        faults.iter().map(told).collect()
+        faults.iter().map(describe_fault).collect()
     }
 
     #[test]

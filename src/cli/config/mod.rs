@@ -172,7 +172,7 @@ impl AnsibleConfig {
         });
     }
 
-    /// Values of a wrong type are told before anything starts.
+    /// Values of a wrong type are reported before anything starts.
     fn check(&self) -> Result<(), CliFailure> {
         for (name, given) in &self.given {
             let Some(setting) = SETTINGS.iter().find(|setting| setting.name == *name) else {

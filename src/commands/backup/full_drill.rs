@@ -221,14 +221,14 @@ fn lab_failure(error: impl std::fmt::Display) -> StepFailure {
 
 /// Old names where there are some: such a node keeps its labels and pods.
 fn choose_hosts(
-    planes: &[String],
+    control_plane_hosts: &[String],
     workers: &[String],
     in_set: impl Fn(&str) -> bool,
 ) -> [String; 2] {
-    let plane = planes.iter().find(|host| in_set(host));
+    let plane = control_plane_hosts.iter().find(|host| in_set(host));
     let worker = workers
         .iter()
-        .find(|host| in_set(host) && !planes.contains(host));
+        .find(|host| in_set(host) && !control_plane_hosts.contains(host));
     [(plane, "drill-control-plane"), (worker, "drill-worker")]
         .map(|(host, new)| host.map_or(new, String::as_str).to_owned())
 }
@@ -256,8 +256,11 @@ mod tests {
     #[test]
     fn the_two_machines_get_names_of_the_set() {
         let names = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
-        let choose =
-            |planes, workers| choose_hosts(&names(planes), &names(workers), |host| host != "new");
+        let choose = |control_plane_hosts, workers| {
+            choose_hosts(&names(control_plane_hosts), &names(workers), |host| {
+                host != "new"
+            })
+        };
         assert_eq!(choose("new cp2", "cp2 new w1"), ["cp2", "w1"]);
         assert_eq!(choose("cp1", "cp1"), ["cp1", "drill-worker"]);
         assert_eq!(choose("new", "w1"), ["drill-control-plane", "w1"]);

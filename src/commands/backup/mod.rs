@@ -266,7 +266,7 @@ fn set_not_found(name: &str) -> CliFailure {
         .hint("to use a snapshot file, import it first: kopsrun backup import FILE")
 }
 
-/// Stores that couldn't be looked into, told after what the others have.
+/// Stores that couldn't be looked into, reported after what the others have.
 fn open(closed: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
     if closed.is_empty() {
         return Ok(0);
@@ -280,12 +280,12 @@ fn open(closed: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
     })
 }
 
-/// Sets that can't be read are told after those that can.
+/// Sets that can't be read are reported after those that can.
 fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure> {
     if damaged.is_empty() {
         return Ok(0);
     }
-    let told = damaged.into_iter().map(|(name, error)| match error {
+    let messages = damaged.into_iter().map(|(name, error)| match error {
         // It isn't known who has made it.
         BackupError::Refused { message, hints } => hints
             .into_iter()
@@ -295,6 +295,6 @@ fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure>
     });
     Err(CliFailure {
         kind: ExitKind::Failed,
-        faults: told.collect(),
+        faults: messages.collect(),
     })
 }

@@ -145,10 +145,10 @@ async fn heal(
                 Ok(None) => return Ok(()),
                 // What was right once will be again: a port is in use for a moment, or a disk is full.
                 Err(why) if has_run => {
-                    let told = why.faults.first().map(|fault| fault.message.clone());
+                    let first_fault = why.faults.first().map(|fault| fault.message.clone());
                     tracing::error!(
                         "cannot restart healing, will retry: {}",
-                        told.unwrap_or_default()
+                        first_fault.unwrap_or_default()
                     );
                     let pause = tokio::time::sleep(AGAIN);
                     context.cancel.run_until_cancelled(pause).await;
@@ -215,8 +215,11 @@ async fn start_with_retries(
                 return start_healer(settings, parts).await.map(Some);
             }
             Err(why) => {
-                let told = why.faults.first().map(|fault| fault.message.clone());
-                tracing::warn!("waiting for the cluster: {}", told.unwrap_or_default());
+                let first_fault = why.faults.first().map(|fault| fault.message.clone());
+                tracing::warn!(
+                    "waiting for the cluster: {}",
+                    first_fault.unwrap_or_default()
+                );
                 notifier.note_outage();
             }
         }

@@ -35,13 +35,13 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
         ));
     }
     context.print("Enter SSH host names or NAME=ADDRESS, separated by spaces.\n")?;
-    let planes = loop {
-        let planes = answer("Control-plane nodes: ")?
+    let control_plane_hosts = loop {
+        let control_plane_hosts = answer("Control-plane nodes: ")?
             .replace(',', " ")
             .trim()
             .to_owned();
-        if !planes.is_empty() {
-            break planes;
+        if !control_plane_hosts.is_empty() {
+            break control_plane_hosts;
         }
     };
     let members = answer("etcd members [the control-plane nodes]: ")?
@@ -54,12 +54,12 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
         .to_owned();
     let user = answer("SSH user [the SSH default]: ")?;
     let members = if members.is_empty() {
-        planes.clone()
+        control_plane_hosts.clone()
     } else {
         members
     };
     let mut machines: Vec<ImportedMachine> = Vec::new();
-    for word in [&planes, &members, &workers]
+    for word in [&control_plane_hosts, &members, &workers]
         .into_iter()
         .flat_map(|line| line.split_whitespace())
     {
@@ -73,7 +73,7 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
         };
         let machine = ImportedMachine {
             name: name.to_owned(),
-            plane: is_in(&planes),
+            plane: is_in(&control_plane_hosts),
             etcd: is_in(&members),
             worker: is_in(&workers),
             ..ImportedMachine::default()

@@ -63,8 +63,11 @@ pub(super) fn read_through_kubeconfig(
 
 /// Otherwise the inventory would lack the etcd members, and be in the way of a second try. Managed clusters have no such nodes.
 fn require_control_plane(site: &ClusterSite, logins: &HostLogins) -> Result<(), CliFailure> {
-    let planes = groups::control_plane_hosts(site);
-    let errors: Option<Vec<_>> = planes.iter().map(|host| logins.error(host)).collect();
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let errors: Option<Vec<_>> = control_plane_hosts
+        .iter()
+        .map(|host| logins.error(host))
+        .collect();
     let Some(first) = errors.as_ref().and_then(|errors| errors.first()) else {
         return Ok(());
     };

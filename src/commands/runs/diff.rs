@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_ended_otherwise_is_told() {
+    fn only_different_results_are_listed() {
         let ends = |all: &[(&str, &str, &str)]| -> RunEndings {
             let all = all.iter();
             all.map(|(what, place, end)| {

@@ -187,7 +187,7 @@ impl DefaultCallback {
             };
         }
         self.line(shown, task, settings, screen)?;
-        // Whoever watches is told more; what programs read is what Ansible prints.
+        // A person at a terminal sees more; what programs read is what Ansible prints.
         if settings.advice && is_bad(*status) {
             tail(result, screen)?;
             for line in self.advice.new_lines(place.as_deref(), hints) {
@@ -276,7 +276,7 @@ impl DefaultCallback {
         screen.line(tone, &line)
     }
 
-    /// The end of a loop: its items have told nearly all.
+    /// The end of a loop: its items have shown nearly all.
     fn show_loop_end<W: Write>(
         &mut self,
         event: &RunEvent,

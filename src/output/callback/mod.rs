@@ -46,7 +46,7 @@ pub struct CallbackSettings {
     pub timer: bool,
     pub profile: Option<ProfileTasksSettings>,
     pub junit: Option<JunitSettings>,
-    /// Whoever watches is told more than Ansible tells.
+    /// A person at a terminal sees more than with Ansible.
     pub advice: bool,
 }
 

@@ -107,12 +107,12 @@ impl<'a> ClusterCheck<'a> {
             let is_given = ["clock", "disk", "backup", "runs", "drift"]
                 .iter()
                 .any(|what| one["what"] == *what)
-                || one["told"].to_string().contains(" tolerate");
+                || one["message"].to_string().contains(" tolerate");
             is_ours && !is_given && one["state"] != "fine"
         };
         all.iter()
             .filter(counts)
-            .map(|one| format!("doctor: {}: {}", one["about"], one["told"]))
+            .map(|one| format!("doctor: {}: {}", one["about"], one["message"]))
             .collect()
     }
 

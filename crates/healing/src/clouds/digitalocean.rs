@@ -48,7 +48,7 @@ impl Default for DigitalOceanSettings {
 pub enum RestartMethod {
     /// Asks the system of the droplet.
     Reboot,
-    /// Off and on again. The cloud is asked for machines that can't be entered, and those seldom listen.
+    /// Off and on again. The cloud is asked for machines that can't be reached, and those seldom listen.
     #[default]
     PowerCycle,
 }

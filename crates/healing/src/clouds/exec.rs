@@ -9,7 +9,7 @@
 //! | `replace` | `{"state": "going", "text": "…", "ticket": …}`, `done` or `failed` |
 //!
 //! `replace` is asked again and again until it is done or has failed, each time with the ticket of the answer before.
-//! Any exit code but 0 is an error, which is told with what the program wrote to standard error.
+//! Any exit code but 0 is an error, which is reported with what the program wrote to standard error.
 
 use super::error::brief;
 use super::{

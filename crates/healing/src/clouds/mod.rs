@@ -73,7 +73,7 @@ pub trait CloudProvider: Send + Sync {
         machine: &'a CloudMachine,
     ) -> BoxFuture<'a, Result<PowerState, CloudError>>;
 
-    /// Asks for it; whether the machine came back is told by its boot id. One that is off is switched on.
+    /// Asks for it; whether the machine came back shows in its boot ID. One that is off is switched on.
     fn reboot<'a>(&'a self, machine: &'a CloudMachine) -> BoxFuture<'a, Result<(), CloudError>>;
 
     /// The first call, without a ticket, changes nothing: what it returns is written down before the second one acts.

@@ -68,7 +68,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_unknown_or_missing_is_told() {
+    fn unknown_or_missing_settings_are_reported() {
         let read = |value| {
             serde_json::from_value::<CloudSettings>(value).map_err(|error| error.to_string())
         };
@@ -85,17 +85,19 @@ mod tests {
                 .open("one".to_owned(), token, None)
                 .err()
         };
-        let told =
+        let error_of =
             |error: Option<CloudError>| error.map(|error| error.to_string()).unwrap_or_default();
-        let no_cluster = told(open(json!({ "kind": "digitalocean" }), token()));
+        let no_cluster = error_of(open(json!({ "kind": "digitalocean" }), token()));
         assert!(no_cluster.contains("`cluster`"), "{no_cluster}");
-        let no_token = told(open(
+        let no_token = error_of(open(
             json!({ "kind": "digitalocean", "cluster": "c" }),
             None,
         ));
         assert_eq!(no_token, "one needs a token");
         let no_user = json!({ "kind": "magnum", "cluster": "c418", "auth": { "auth_url": "https://ks:5000" } });
-        assert!(told(open(no_user, token())).contains("username"));
-        assert!(told(open(json!({ "kind": "exec", "command": [] }), None)).contains("`command`"));
+        assert!(error_of(open(no_user, token())).contains("username"));
+        assert!(
+            error_of(open(json!({ "kind": "exec", "command": [] }), None)).contains("`command`")
+        );
     }
 }

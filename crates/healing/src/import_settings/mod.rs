@@ -1,4 +1,4 @@
-//! Settings of three other healers, turned into ours. What can't be said here is told, not dropped.
+//! Settings of three other healers, turned into ours. What can't be said here is reported, not dropped.
 
 mod magnum;
 mod mobius;
@@ -118,7 +118,7 @@ fn duration(text: &str) -> String {
     }
 }
 
-/// What came out, with the keys that nobody has looked at told as the last note.
+/// What came out, with the keys that nobody has looked at listed in the last note.
 fn finish_import(
     whose: &'static str,
     settings: Map<String, Value>,

@@ -68,7 +68,7 @@ impl SimulatedLink {
     /// What was sent is carried out also when nobody waits for it any more.
     fn request<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&SimulatedLease) -> T + Send + 'static,
+        change: impl FnOnce(&SimulatedLease) -> T + Send + 'static,
     ) -> BoxFuture<'_, Result<T, KubeError>> {
         let world = Arc::clone(&self.0);
         let sent = tokio::spawn(async move {
@@ -76,7 +76,7 @@ impl SimulatedLink {
             if world.chance(15) {
                 return None;
             }
-            let answer = work(&world);
+            let answer = change(&world);
             world.travel().await;
             (!world.chance(15)).then_some(answer)
         });

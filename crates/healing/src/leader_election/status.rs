@@ -51,7 +51,7 @@ impl LeaderStatusSender {
         (self.clock)()
     }
 
-    /// We lead until then, unless it is told anew.
+    /// We lead until then, unless it is renewed.
     pub fn lead(&self, until: Duration, term: u64) {
         self.standing.send_replace(LeaderState {
             until: Some(until),

@@ -24,7 +24,7 @@ pub struct FiringAlert {
     pub since: Timestamp,
 }
 
-/// All that is firing, as far as it was told. Copies share it.
+/// All that is firing, as far as it was reported. Copies share it.
 #[derive(Debug, Clone)]
 pub struct FiringAlerts {
     known: Arc<Mutex<BTreeMap<AlertLabels, (FiringAlert, Instant)>>>,
@@ -113,7 +113,7 @@ impl FiringAlerts {
     /// Without those that were not repeated.
     fn lock_current(&self) -> MutexGuard<'_, BTreeMap<AlertLabels, (FiringAlert, Instant)>> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.retain(|_, (_, told)| told.elapsed() < self.lasts);
+        known.retain(|_, (_, sent_at)| sent_at.elapsed() < self.lasts);
         known
     }
 }

@@ -35,7 +35,7 @@ pub struct FleetMetrics {
     pub blocked: BTreeMap<String, u32>,
     /// Nodes that only a person can help.
     pub needs_human: u32,
-    /// Who was to be told something, and didn't take it.
+    /// Receivers that refused a notification.
     pub untold: u32,
     pub storm: bool,
     pub leader: bool,
@@ -121,7 +121,7 @@ impl HealingMetrics {
                 "0: ok, 1: failed, 127: unknown",
                 status,
             );
-            // The end is told once.
+            // The end is reported once.
             text.truncate(text.trim_end_matches("# EOF\n").len());
             encode(&mut text, &registry).unwrap_or_default();
         }

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn tells_how_it_is() {
+    async fn status_page_reports_the_current_state() {
         let served = serve(None).await;
         assert_eq!(served.get("/healthz").await, (200, "ok\n".to_owned()));
         assert_eq!(

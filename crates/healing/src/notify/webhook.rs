@@ -96,7 +96,7 @@ impl WebhookReceiver {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Send what is told, until cancelled.
+    /// Sends the notifications, until cancelled.
     pub async fn run(&self, cancel: CancellationToken) {
         cancel.run_until_cancelled(self.deliver()).await;
     }

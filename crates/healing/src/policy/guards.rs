@@ -318,14 +318,14 @@ fn at_once(case: &GuardInput<'_>) -> Option<String> {
     };
     let names = |observations: Vec<&str>| observations.join(" and ");
     if case.observation.control_plane {
-        let planes = others().filter(|observation| observation.control_plane);
-        let planes: Vec<&str> = planes
+        let control_plane_nodes = others().filter(|observation| observation.control_plane);
+        let control_plane_nodes: Vec<&str> = control_plane_nodes
             .map(|observation| observation.node.as_str())
             .collect();
-        if !planes.is_empty() {
+        if !control_plane_nodes.is_empty() {
             return Some(format!(
                 "control-plane node {} is being healed",
-                names(planes)
+                names(control_plane_nodes)
             ));
         }
     }
@@ -388,7 +388,7 @@ fn add_saturating(time: Timestamp, pause: SignedDuration) -> Timestamp {
     time.saturating_add(pause).unwrap_or(Timestamp::MAX)
 }
 
-/// A moment and not how long ago it was: that would be another text in every round, and each new one is told.
+/// A moment and not how long ago it was: that would be another text in every round, and each new one is reported.
 fn format_moment(time: Timestamp) -> String {
     time.strftime("%F %T UTC").to_string()
 }
@@ -402,12 +402,13 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     {
         return None;
     }
-    let planes = case.seen.iter().filter(|(s, _)| s.control_plane);
-    let all = planes.clone().count();
+    let control_plane_nodes = case.seen.iter().filter(|(s, _)| s.control_plane);
+    let all = control_plane_nodes.clone().count();
     let well = |s: &NodeObservation, verdict: &Diagnosis| {
         *verdict == Diagnosis::Well && s.api == ApiStatus::Ready
     };
-    let others = planes.filter(|(s, verdict)| s.node != case.observation.node && well(s, verdict));
+    let others = control_plane_nodes
+        .filter(|(s, verdict)| s.node != case.observation.node && well(s, verdict));
     let others = others.count();
     if case.observation.control_plane && others == 0 {
         return Some("no other control-plane node is healthy".to_owned());

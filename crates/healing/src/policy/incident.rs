@@ -17,7 +17,7 @@ pub struct NodeIncident {
     pub phase: IncidentPhase,
     #[serde(default, skip_serializing_if = "AppliedChanges::is_nothing")]
     pub ours: AppliedChanges,
-    /// Which boot the machine was in before it was told to reboot: another one shows that it did.
+    /// Which boot the machine was in before the reboot was requested: another one shows that it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
     /// Since when all checks are fine again.

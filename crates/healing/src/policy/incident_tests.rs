@@ -34,7 +34,7 @@ fn ago(minutes: i64) -> Timestamp {
 impl TestFleet {
     fn new() -> Self {
         let workers = (0..10).map(|n| (format!("worker{n}"), false));
-        let planes = (0..3).map(|n| (format!("plane{n}"), true));
+        let control_plane_nodes = (0..3).map(|n| (format!("plane{n}"), true));
         let observation = |(node, control_plane): (String, bool)| NodeObservation {
             node,
             rule: usize::from(control_plane),
@@ -70,7 +70,10 @@ impl TestFleet {
                 }),
                 backup: Ok(()),
             },
-            observations: workers.chain(planes).map(observation).collect(),
+            observations: workers
+                .chain(control_plane_nodes)
+                .map(observation)
+                .collect(),
             records: BTreeMap::new(),
             fleet_state: FleetState::default(),
         }

@@ -323,11 +323,11 @@ impl NodeProber {
         member: Option<&Member>,
     ) -> NodeObservation {
         let node = watched.node.as_ref();
-        let planes = groups::control_plane_hosts(&self.site);
+        let control_plane_hosts = groups::control_plane_hosts(&self.site);
         let plane = watched
             .host
             .as_ref()
-            .is_some_and(|host| planes.contains(host));
+            .is_some_and(|host| control_plane_hosts.contains(host));
         NodeObservation {
             node: watched.name.clone(),
             rule: watched.rule,

@@ -56,7 +56,7 @@ pub struct Reconciler<W> {
     world: Arc<W>,
     /// By node.
     counts: BTreeMap<String, FailureCounters>,
-    work: BTreeMap<String, RunningAction>,
+    running_actions: BTreeMap<String, RunningAction>,
     /// None: this daemon was deposed before the act had ended, and another goes on with it.
     acts: JoinSet<(String, Option<ActionResult>)>,
     /// Both clocks at the last round that saw something.
@@ -70,7 +70,7 @@ impl<W: Environment> Reconciler<W> {
             settings,
             world,
             counts: BTreeMap::new(),
-            work: BTreeMap::new(),
+            running_actions: BTreeMap::new(),
             acts: JoinSet::new(),
             seen: None,
             evaluations: None,
@@ -92,7 +92,7 @@ impl<W: Environment> Reconciler<W> {
                 _ = ticks.tick() => {
                     let sees = self.reconcile().await.is_some();
                     let last = self.seen.map_or(begin, |(_, steady)| steady);
-                    if !sees && self.work.is_empty() && self.world.monotonic_now().saturating_sub(last) > LOST {
+                    if !sees && self.running_actions.is_empty() && self.world.monotonic_now().saturating_sub(last) > LOST {
                         break;
                     }
                 }
@@ -167,7 +167,7 @@ impl<W: Environment> Reconciler<W> {
             etcd: view.etcd,
             backup: view.backup.clone(),
         };
-        let at_work: Vec<String> = self.work.keys().cloned().collect();
+        let at_work: Vec<String> = self.running_actions.keys().cloned().collect();
         let round = evaluate(
             &self.settings,
             &around,
@@ -196,8 +196,9 @@ impl<W: Environment> Reconciler<W> {
         let steady = self.world.monotonic_now();
         if let Some((then, steady_then)) = self.seen {
             let passed = steady.saturating_sub(steady_then);
-            let told = now.duration_since(then);
-            let apart = told - SignedDuration::try_from(passed).unwrap_or(SignedDuration::MAX);
+            let since_report = now.duration_since(then);
+            let apart =
+                since_report - SignedDuration::try_from(passed).unwrap_or(SignedDuration::MAX);
             let limit = Duration::try_from(self.settings.every).unwrap_or_default() * 2 + BLIND;
             if passed > limit || apart.unsigned_abs() > BLIND {
                 for counts in self.counts.values_mut() {
@@ -301,8 +302,8 @@ impl<W: Environment> Reconciler<W> {
         for (node, before) in &view.records {
             let is_watched = view.nodes.iter().any(|seen| seen.observation.node == *node);
             // Daemons with rules of their own have a ledger of their own, too.
-            let is_ours =
-                view.fleet_state.slots.contains_key(node) && !self.work.contains_key(node);
+            let is_ours = view.fleet_state.slots.contains_key(node)
+                && !self.running_actions.contains_key(node);
             let is_paused = view.fleet_state.pause_of(node, &before.rule, now).is_some();
             if is_watched || !is_ours || is_paused || view.busy.is_some() {
                 continue;
@@ -372,13 +373,13 @@ impl<W: Environment> Reconciler<W> {
             };
             (name, ended)
         });
-        let work = RunningAction {
+        let running_action = RunningAction {
             task: task.id(),
             record: record.clone(),
             act,
             ended: None,
         };
-        self.work.insert(node.to_owned(), work);
+        self.running_actions.insert(node.to_owned(), running_action);
     }
 
     /// Much may have happened since the round began. An incident that a person asked for, or that goes on, needs no new reason.
@@ -439,24 +440,25 @@ impl<W: Environment> Reconciler<W> {
             Ok(done) => done,
             Err(defect) => {
                 // The intent is written: the next round goes on with it.
-                self.work.retain(|_, work| work.task != defect.id());
+                self.running_actions
+                    .retain(|_, running_action| running_action.task != defect.id());
                 return;
             }
         };
         match ended {
             None => {
-                self.work.remove(&node);
+                self.running_actions.remove(&node);
             }
             Some(ended) => {
-                if let Some(work) = self.work.get_mut(&node) {
-                    let (record, act) = (&work.record, work.act);
+                if let Some(running_action) = self.running_actions.get_mut(&node) {
+                    let (record, act) = (&running_action.record, running_action.act);
                     self.world.report(HealingEvent::Ended {
                         node: &node,
                         record,
                         act,
                         ended: &ended,
                     });
-                    work.ended = Some(ended);
+                    running_action.ended = Some(ended);
                 }
                 self.save().await;
             }
@@ -467,24 +469,26 @@ impl<W: Environment> Reconciler<W> {
     async fn save(&mut self) {
         let now = self.world.now();
         let mut saved = Vec::new();
-        for (node, work) in &self.work {
-            let Some(ended) = &work.ended else {
+        for (node, running_action) in &self.running_actions {
+            let Some(ended) = &running_action.ended else {
                 continue;
             };
-            let steps = self.rule(&work.record).map(|rule| rule.steps.as_slice());
-            let record = work.record.clone();
+            let steps = self
+                .rule(&running_action.record)
+                .map(|rule| rule.steps.as_slice());
+            let record = running_action.record.clone();
             let record = record.after_action(ended, steps.unwrap_or_default(), now);
             // False: somebody else has written there, and knows better.
             let written = self
                 .world
-                .write(node, Some(&work.record), record.as_ref())
+                .write(node, Some(&running_action.record), record.as_ref())
                 .await;
             if written.is_ok() || self.world.leadership_left().is_none() {
                 saved.push(node.clone());
             }
         }
         for node in saved {
-            self.work.remove(&node);
+            self.running_actions.remove(&node);
         }
     }
 

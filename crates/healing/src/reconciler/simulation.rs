@@ -103,13 +103,13 @@ struct SimulatedLeaseLink(Arc<Mutex<SimulatedCluster>>, usize);
 impl SimulatedLeaseLink {
     fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut SimulatedCluster) -> T,
+        change: impl FnOnce(&mut SimulatedCluster) -> T,
     ) -> BoxFuture<'_, Result<T, KubeError>> {
         let mut cluster = self.0.lock().expect("no panic");
         let answer = if cluster.api_down || cluster.without_api.contains(&self.1) {
             Err(KubeError::Config("no answer".to_owned()))
         } else {
-            Ok(work(&mut cluster))
+            Ok(change(&mut cluster))
         };
         Box::pin(ready(answer))
     }
@@ -274,8 +274,8 @@ impl SimulatedEnvironment {
             .kind(rule)
             .is_some_and(|kind| [StepKind::Reboot, StepKind::Replace].contains(&kind));
         if is_plane(name) && disruptive {
-            let planes = cluster.nodes.iter().filter(|(node, _)| is_plane(node));
-            let up = planes.filter(|(node, state)| *node != name && state.is_up());
+            let control_plane_nodes = cluster.nodes.iter().filter(|(node, _)| is_plane(node));
+            let up = control_plane_nodes.filter(|(node, state)| *node != name && state.is_up());
             must(up.count() * 2 > PLANES, "etcd keeps its majority");
         }
         cluster.broken.extend(broken);
@@ -313,7 +313,7 @@ impl Environment for SimulatedEnvironment {
 
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
         let cluster = self.api()?;
-        let planes = cluster.nodes.iter().filter(|(name, _)| is_plane(name));
+        let control_plane_nodes = cluster.nodes.iter().filter(|(name, _)| is_plane(name));
         let records = cluster.nodes.iter();
         Ok(ClusterReading {
             nodes: cluster
@@ -330,7 +330,7 @@ impl Environment for SimulatedEnvironment {
             gate: Ok(()),
             etcd: Some(EtcdCount {
                 total: PLANES,
-                healthy: planes.filter(|(_, node)| node.is_up()).count(),
+                healthy: control_plane_nodes.filter(|(_, node)| node.is_up()).count(),
                 learners: 0,
             }),
             backup: Ok(()),
@@ -511,12 +511,12 @@ async fn history(seed: u64) -> (usize, Vec<String>) {
         nodes: names.map(|name| (name, SimulatedNode::default())).collect(),
         ..SimulatedCluster::default()
     }));
-    let ground = (&settings, &cluster, Instant::now());
+    let setup = (&settings, &cluster, Instant::now());
     let lives = async |daemon: usize| {
         let mut rng = StdRng::seed_from_u64(seed * 10 + daemon as u64);
         loop {
             let long = Duration::from_secs(rng.random_range(60..3600));
-            life(ground, daemon, &mut rng, long).await;
+            life(setup, daemon, &mut rng, long).await;
             sleep(Duration::from_secs(rng.random_range(0..60))).await;
         }
     };
@@ -540,7 +540,7 @@ async fn history(seed: u64) -> (usize, Vec<String>) {
         cluster.nodes.values_mut().for_each(SimulatedNode::mend);
     }
     let mut rng = StdRng::seed_from_u64(seed);
-    life(ground, 0, &mut rng, Duration::from_secs(7200)).await;
+    life(setup, 0, &mut rng, Duration::from_secs(7200)).await;
     let cluster = cluster.lock().expect("no panic");
     let mut broken = cluster.broken.clone();
     for (name, node) in &cluster.nodes {

@@ -33,7 +33,7 @@ pub type SpawnCommand = dyn Fn(Vec<String>) -> BoxFuture<'static, Result<(), Str
 const PAUSE: Duration = Duration::from_secs(2);
 /// Between two questions to a cloud, at most.
 const CLOUD: Duration = Duration::from_secs(15);
-/// How long a machine may take to go down after it was told to restart.
+/// How long a machine may take to go down after the restart was requested.
 const DOWN: Duration = Duration::from_secs(90);
 /// For what should be quick, and for playbooks and operations of kopsrun.
 const SHORT: Duration = Duration::from_mins(6);
@@ -47,7 +47,7 @@ pub struct Remediator {
     pub healing_store: HealingStateStore,
     pub clouds: BTreeMap<String, Arc<dyn CloudProvider>>,
     pub launch: Arc<SpawnCommand>,
-    /// What the clouds were last told of unhealthy nodes.
+    /// The last report of unhealthy nodes to the clouds.
     pub reported: Arc<Mutex<Option<BTreeMap<String, String>>>>,
 }
 
@@ -323,7 +323,7 @@ impl Remediator {
         Ok(ActionResult::Done)
     }
 
-    /// Another boot id shows that it restarted, whoever told it to.
+    /// Another boot id shows that it restarted, whoever asked for it.
     async fn reboot(
         &self,
         sick_node: &RemediationTarget<'_>,
@@ -395,7 +395,7 @@ impl Remediator {
         }
     }
 
-    /// Tell the clouds which nodes are unhealthy and why, beside the rounds. What can't be told now is told after the next one.
+    /// Tell the clouds which nodes are unhealthy and why, beside the rounds. What can't be reported now is reported after the next one.
     pub fn report(&self, unhealthy: BTreeMap<String, String>) {
         let Ok(mut reported) = Arc::clone(&self.reported).try_lock_owned() else {
             return;

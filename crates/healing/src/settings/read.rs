@@ -5,7 +5,7 @@ use kopsrun_language::settings;
 use kopsrun_language::source_location::Diagnostic;
 use std::path::Path;
 
-/// The settings in a text: all of it, or what is below `heal:` in it. Every contradiction is told.
+/// The settings in a text: all of it, or what is below `heal:` in it. Every contradiction is reported.
 pub fn read(text: &str, file: &Path) -> Result<HealSettings, Vec<Diagnostic>> {
     settings::read(text, file, "heal", HealSettings::contradictions)
 }
@@ -15,12 +15,12 @@ mod tests {
     use super::*;
 
     fn faults(text: &str) -> Vec<String> {
-        let told = |fault: &Diagnostic| {
+        let describe_fault = |fault: &Diagnostic| {
             let place = fault.place.as_ref().expect("a place");
             format!("{}:{} {}", place.line, place.column, fault.message)
         };
         let faults = read(text, Path::new("heal.yml")).expect_err("a mistake");
-        faults.iter().map(told).collect()
+        faults.iter().map(describe_fault).collect()
     }
 
     #[test]

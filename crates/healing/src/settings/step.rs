@@ -52,7 +52,7 @@ pub enum RemedyKind {
     RestartService(String),
     /// A file of tasks or a playbook, run with `--limit` on the node's host.
     Playbook(PathBuf),
-    /// Over SSH, or by the cloud of this name where the host can't be entered.
+    /// Over SSH, or by the cloud of this name where the host can't be reached.
     Reboot(Option<String>),
     /// `kopsrun replace-node`, on the same machine or the one that takes its place in the inventory.
     Reprovision,

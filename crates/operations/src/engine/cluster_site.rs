@@ -215,7 +215,7 @@ impl ClusterSite {
     }
 }
 
-/// Why a host couldn't be entered.
+/// Why a host couldn't be reached.
 #[derive(Debug, Clone)]
 pub enum LinkFailure {
     Config(StepFailure),

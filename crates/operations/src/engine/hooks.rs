@@ -29,7 +29,7 @@ pub enum HookMoment {
     After,
 }
 
-/// What the tasks are told, as `kopsrun_operation`, `kopsrun_node` and `kopsrun_step`.
+/// The variables of the tasks: `kopsrun_operation`, `kopsrun_node` and `kopsrun_step`.
 #[derive(Debug, Clone, Copy)]
 pub struct HookVariables<'a> {
     pub operation: &'a str,

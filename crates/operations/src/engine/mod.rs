@@ -276,7 +276,7 @@ async fn run_step(step: &dyn OperationStep) -> Result<(StepOutcome, String), Ste
 }
 
 /// Undo `started` in reverse down to the last point of no return that was really passed. What failed first is why it ended;
-/// what then couldn't be undone is told with it.
+/// what then couldn't be undone is reported with it.
 async fn unwind(
     started: &[SharedStep],
     failed: &dyn OperationStep,

@@ -32,7 +32,7 @@ enum StepWork<C> {
 /// See [`OperationStep`] for what the functions promise.
 pub(crate) struct StepDefinition<C> {
     pub(crate) planned: PlannedStep,
-    work: StepWork<C>,
+    functions: StepWork<C>,
     undo: Option<BoxedFunction<C, String>>,
     has_undo: fn(&C) -> bool,
 }
@@ -51,7 +51,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         Self::with_work(id, StepWork::Once(Box::new(run), OnceLock::new()))
     }
 
-    fn with_work(id: &str, work: StepWork<C>) -> Self {
+    fn with_work(id: &str, functions: StepWork<C>) -> Self {
         let planned = PlannedStep {
             id: id.to_owned(),
             title: String::new(),
@@ -62,7 +62,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         };
         Self {
             planned,
-            work,
+            functions,
             undo: None,
             has_undo: |_| true,
         }
@@ -121,7 +121,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
     }
 
     fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
-        match &self.0.work {
+        match &self.0.functions {
             StepWork::Checked(check, _) => check.call(&self.1),
             StepWork::Once(_, result) => Box::pin(async {
                 Ok(result
@@ -133,7 +133,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
     }
 
     fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
-        match &self.0.work {
+        match &self.0.functions {
             StepWork::Checked(_, run) => run.call(&self.1),
             StepWork::Once(run, result) => Box::pin(async {
                 let text = run.call(&self.1).await?;

@@ -208,7 +208,7 @@ pub(crate) enum UnreachedDelegate {
     Fails,
 }
 
-/// Run it inside of the run. `what` is told when it fails without a word.
+/// Run it inside of the run. `what` is reported when it fails without a word.
 pub(crate) async fn play(
     site: &ClusterSite,
     run: &Arc<RecordedRun>,

@@ -51,7 +51,7 @@ async fn authority_key(host: &dyn HostAccess, path: &str) -> Option<String> {
     Some(CertificateInfo::read(content.expose())?.spki_sha256)
 }
 
-/// Write down what the cluster is like now, for the day on which it can't be asked. A failure is told, and stops nothing.
+/// Write down what the cluster is like now, for the day on which it can't be asked. A failure is reported, and stops nothing.
 pub(crate) async fn note_seen(
     site: &ClusterSite,
     etcd: &EtcdCluster,
@@ -237,7 +237,7 @@ pub(crate) async fn newest(
     )?)
 }
 
-/// Whether a set is of the cluster that is meant. An error says why not, or that it can't be told.
+/// Whether a set is of the cluster that is meant. An error says why not, or that it is unknown.
 pub(crate) fn check_same_cluster(set: &BackupSet, meant: &KnownCluster) -> Result<(), String> {
     let print = match (&set.manifest.cluster, &set.manifest.snapshot) {
         (Some(print), _) => print.clone(),

@@ -59,17 +59,17 @@ impl EtcdPrograms {
 
     /// What was brought before.
     pub(crate) fn from_cache(into: &Path) -> Option<Self> {
-        let told: Value = serde_json::from_slice(&fs::read(into.join(TOLD)).ok()?).ok()?;
+        let description: Value = serde_json::from_slice(&fs::read(into.join(TOLD)).ok()?).ok()?;
         let restorer = ["etcdutl", "etcdctl"]
             .into_iter()
-            .find(|name| told["restorer"] == *name)?;
+            .find(|name| description["restorer"] == *name)?;
         Some(Self {
             programs: EtcdBinaries {
                 etcd: into.join("etcd"),
                 restorer: into.entry(restorer),
-                version: EtcdVersion::parse(told["version"].as_str()?)?,
+                version: EtcdVersion::parse(description["version"].as_str()?)?,
             },
-            bumps: told["bumps"] == true,
+            bumps: description["bumps"] == true,
         })
     }
 

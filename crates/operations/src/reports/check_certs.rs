@@ -46,7 +46,7 @@ impl NodeCertificateCheck {
 }
 
 /// Compare the certificates of a node with its addresses in the inventory and in its settings: those on its disk, or
-/// those of a set where it can't be entered or a set is named.
+/// those of a set where it can't be reached or a set is named.
 pub async fn check(
     site: &ClusterSite,
     node: &str,

@@ -14,7 +14,7 @@ fn info(sans: &[&str]) -> CertificateInfo {
 }
 
 #[test]
-fn differences_are_told_in_words() {
+fn differences_are_described_in_words() {
     let entry = |path: &str, sha256: &str, certificate| FileEntry {
         path: HostPath::new(&format!("/etc/ssl/etcd/ssl/{path}")).expect("a path"),
         kind: EntryKind::File,
@@ -61,10 +61,10 @@ fn differences_are_told_in_words() {
         .map(|(path, now)| (format!("/etc/ssl/etcd/ssl/{path}"), now))
         .collect();
     let (count, found) = compare("node3", &archive, &now);
-    let told: Vec<String> = found.iter().map(|d| d.what.join("; ")).collect();
+    let differences: Vec<String> = found.iter().map(|d| d.what.join("; ")).collect();
     assert_eq!(count, 5);
     assert_eq!(
-        told,
+        differences,
         [
             "expires: 2036-01-01, now 2046-01-01",
             "removed",

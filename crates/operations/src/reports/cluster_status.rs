@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 
 /// A dead worker must not hold up the overview. The state of its node says enough.
 const WORKER_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
-/// A backup older than this is told as old.
+/// A backup older than this is reported as old.
 const OLD: SignedDuration = SignedDuration::from_hours(26);
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Puts the shares of a new node on its machine: files as they are told, certificates made for it there. Private keys are made on
+//! Puts the shares of a new node on its machine: files as the plan has them, certificates made for it there. Private keys are made on
 //! the machine and never leave it.
 
 use crate::engine::RunContext;

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_that_would_not_work_is_told_before_it_is_touched() {
+    fn unfit_machine_is_reported_before_any_change() {
         let text = "id ab12\ntime 1000\ndisk /var 1 900000 102400 - -\nsystemd\n";
         let mut look =
             NewMachineInspection::read(text, [Timestamp::from_second(1100).expect("a time"); 2]);
@@ -155,9 +155,9 @@ mod tests {
             } },
         }))
         .expect("a node");
-        let told = look.problems("node7", std::slice::from_ref(&twin), false);
-        assert_eq!(told.len(), 4, "{told:?}");
-        assert!(told[0].contains("same machine ID as node4"));
+        let messages = look.problems("node7", std::slice::from_ref(&twin), false);
+        assert_eq!(messages.len(), 4, "{messages:?}");
+        assert!(messages[0].contains("same machine ID as node4"));
         assert_eq!(look.problems("node4", &[twin], true).len(), 2);
     }
 }

@@ -42,15 +42,23 @@ impl KubesprayCheckout {
         let Some(file) = playbook(&self.0, names) else {
             return Ok(());
         };
-        let told = hosts.unwrap_or("all");
-        let mut request = tagged_playbook::request(&cx.site, file, told, vars);
+        let selection = hosts.unwrap_or("all");
+        let mut request = tagged_playbook::request(&cx.site, file, selection, vars);
         request.limit = hosts.map(str::to_owned);
         // What its ansible.cfg says.
         request.roles_path.insert(0, self.0.join("roles"));
         request.library.insert(0, self.0.join("library"));
         request.escalate.enabled = true;
         let unreached = tagged_playbook::UnreachedDelegate::AsThePlaySays;
-        tagged_playbook::play(&cx.site, &cx.run, &request, told, "kubespray", unreached).await
+        tagged_playbook::play(
+            &cx.site,
+            &cx.run,
+            &request,
+            selection,
+            "kubespray",
+            unreached,
+        )
+        .await
     }
 }
 

@@ -108,8 +108,8 @@ impl NodeMarks {
         site: &ClusterSite,
         host: &str,
     ) -> Result<Self, StepFailure> {
-        let told = |name| (site.value)(host, name);
-        if let Some(serde_json::Value::Object(labels)) = told("node_labels")? {
+        let variable = |name| (site.value)(host, name);
+        if let Some(serde_json::Value::Object(labels)) = variable("node_labels")? {
             for (key, value) in labels {
                 let value = value
                     .as_str()
@@ -117,7 +117,7 @@ impl NodeMarks {
                 self.labels.insert(key, value);
             }
         }
-        if let Some(serde_json::Value::Array(more)) = told("node_taints")? {
+        if let Some(serde_json::Value::Array(more)) = variable("node_taints")? {
             let more = more
                 .iter()
                 .filter_map(|taint| taint.as_str().map(str::to_owned));

@@ -77,7 +77,7 @@ impl PodProbe<'_> {
         self.verify_target(target, limit, worked_before).await
     }
 
-    /// Where it can't be told, a warning says so. `worked_before`: what [`Self::works_on_other_nodes`] said before the cluster was changed.
+    /// Where that is unknown, a warning says so. `worked_before`: what [`Self::works_on_other_nodes`] said before the cluster was changed.
     ///
     /// # Errors
     /// After `limit` the probe still fails on this host, though it can work in this cluster.

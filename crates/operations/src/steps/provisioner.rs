@@ -23,8 +23,8 @@ impl NodeProvisioner {
         host: &str,
         choices: &str,
     ) -> Result<Option<Self>, StepFailure> {
-        let told = (site.variable)(host, "provisioner").unwrap_or_default();
-        Ok(Some(match told.as_str() {
+        let setting = (site.variable)(host, "provisioner").unwrap_or_default();
+        Ok(Some(match setting.as_str() {
             "" => return Ok(None),
             "binaries" => Self::Binaries,
             "kubeadm" => Self::Kubeadm,

@@ -168,7 +168,7 @@ impl UpdateApiServers {
     async fn check_servers(&self) -> Result<StepCheck, StepFailure> {
         let members = self.members().await?;
         for host in self.control_plane_hosts() {
-            // One that can't be entered can't be told anything either.
+            // An unreachable host is skipped.
             if let Ok(Some(_)) = self.outdated_file(&host, &members).await {
                 return Ok(StepCheck::Needed);
             }

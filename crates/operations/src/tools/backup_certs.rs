@@ -99,7 +99,7 @@ pub struct RestoredCerts {
 pub enum RestoreFailure {
     /// Nothing was changed: it would do harm, or there is nothing to restore from.
     Refused(StepFailure),
-    /// Nothing was changed: the node can't be entered.
+    /// Nothing was changed: the node can't be reached.
     Unreachable(StepFailure),
     /// Nothing was changed: another run works on the cluster.
     Locked(StepFailure),
@@ -139,7 +139,7 @@ pub async fn restore(
         .await
         .map_err(refused)?;
     let name = set.manifest.set.clone();
-    // What is damaged is told before anything is connected.
+    // What is damaged is reported before anything is connected.
     let (_, archive) = set
         .read_verified_archive(&what.node, &site.backup_keys)
         .map_err(|error| refused(error.into()))?;

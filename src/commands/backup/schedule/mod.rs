@@ -165,7 +165,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
                 .hint("for a crontab line, add: --print cron"),
         );
     }
-    // What is wrong with the inventory or a key is told now, not at night.
+    // What is wrong with the inventory or a key is reported now, not at night.
     let stores = args.operation.site(context)?.stores;
     check_self_contained(&stores, context)?;
     let mut job = describe(args, context)?;
@@ -363,7 +363,7 @@ fn check_self_contained(
     }
 }
 
-/// Files that every command reads without being told: of these, those that are there.
+/// Files that every command reads by default: of these, those that are there.
 fn implicit_files(context: &CommandContext) -> Vec<PathBuf> {
     let usual = [
         ".ssh/id_ed25519",

@@ -1,4 +1,4 @@
-//! Magnum: the cluster, its groups of nodes, and what it is told about its health.
+//! Magnum: the cluster, its groups of nodes, and the health status that it gets from us.
 
 use super::super::CloudError;
 use super::keystone::{KeystoneClient, ServiceType};

@@ -114,15 +114,15 @@ impl CertificateFiles {
 
 /// Addresses of a node as the inventory has them. Behind a bastion or a load balancer, that of SSH is another's.
 pub(crate) fn addresses(site: &ClusterSite, node: &str) -> BTreeSet<String> {
-    let told = |names: &[&str]| -> BTreeSet<String> {
+    let values_of = |names: &[&str]| -> BTreeSet<String> {
         let texts = names.iter().filter_map(|name| (site.variable)(node, name));
         texts
             .filter(|text| text.parse::<IpAddr>().is_ok())
             .collect()
     };
-    match told(ADDRESSES) {
-        none if none.is_empty() => told(&["ansible_host"]),
-        told => told,
+    match values_of(ADDRESSES) {
+        none if none.is_empty() => values_of(&["ansible_host"]),
+        values_of => values_of,
     }
 }
 

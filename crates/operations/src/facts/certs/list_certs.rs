@@ -257,7 +257,7 @@ fn line(
     }
 }
 
-/// Certificates that end sooner are told.
+/// Certificates that end sooner are reported.
 pub const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 #[cfg(test)]

@@ -154,7 +154,7 @@ async fn read_activity(remote: &RemoteHost) -> EtcdActivity {
     }
 }
 
-/// An etcd runs there, or systemd is about to start it again. Where it can't be told, one may.
+/// An etcd runs there, or systemd is about to start it again. Where that is unknown, one may.
 pub(crate) async fn may_run_etcd(remote: &RemoteHost) -> bool {
     read_activity(remote).await.may_run
 }

@@ -153,7 +153,7 @@ impl EtcdService {
         refuse_obstacles(host, all.filter(|one| one.prevents_stop).collect())
     }
 
-    /// What the role `etcd_service` is told.
+    /// The variables of the role `etcd_service`.
     pub(crate) fn vars(&self) -> IndexMap<String, Value> {
         let container = self.instance.state.config.container.as_deref();
         vars([

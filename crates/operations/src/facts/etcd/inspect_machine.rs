@@ -121,7 +121,7 @@ pub enum DataDirState {
     None,
     /// Written by this member.
     Of(wal::WalIdentity),
-    /// Something, and it can't be told whose.
+    /// Something, and its owner is unknown.
     Unreadable,
 }
 

@@ -9,7 +9,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use serde_json::json;
 
-/// Those that can be entered, and the names of the others.
+/// Those that can be reached, and the names of the others.
 pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
     let mut names = groups::control_plane_hosts(site);
     names.retain(|name| !crate::engine::groups::is_member(site, name));

@@ -118,7 +118,7 @@ pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, St
     }
 }
 
-/// Hands on the hosts of the group `etcd` that can be entered.
+/// Connects to the etcd hosts. Unreachable hosts are left out.
 pub(crate) async fn remotes(site: &ClusterSite) -> Vec<RemoteHost> {
     let group = crate::engine::groups::list_group(site).unwrap_or_default();
     super::connect_hosts(site, group).await.0

@@ -33,11 +33,11 @@ pub async fn readiness_of(kube: &KubeClient) -> Result<(), String> {
 }
 
 /// An API server lists everything that it looks at: only what isn't ready counts.
-fn unready(told: &str) -> String {
-    let waits = told.split("[-]").skip(1);
+fn unready(report: &str) -> String {
+    let waits = report.split("[-]").skip(1);
     let waits: Vec<&str> = waits.filter_map(|rest| rest.split(' ').next()).collect();
     if waits.is_empty() {
-        told.to_owned()
+        report.to_owned()
     } else {
         format!("failing checks: {}", waits.join(", "))
     }
@@ -73,8 +73,8 @@ mod tests {
 
     #[test]
     fn what_an_api_server_waits_for_is_named() {
-        let told = "failed to get /readyz: [+]ping ok\n[-]informer-sync failed: reason withheld\n[+]log ok\n[-]etcd failed: x\nreadyz check failed";
-        assert_eq!(unready(told), "failing checks: informer-sync, etcd");
+        let report = "failed to get /readyz: [+]ping ok\n[-]informer-sync failed: reason withheld\n[+]log ok\n[-]etcd failed: x\nreadyz check failed";
+        assert_eq!(unready(report), "failing checks: informer-sync, etcd");
         assert_eq!(unready("no connection"), "no connection");
     }
 }

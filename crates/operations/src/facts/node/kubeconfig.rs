@@ -77,7 +77,7 @@ pub(crate) fn minor_version(version: &str) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
-/// What kubeadm is told, in the newest form that it reads: each is read by some versions only.
+/// kubeadm's configuration, in the newest form that it reads: each is read by some versions only.
 /// <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
 pub(crate) fn join_configuration(
     kubelet: &str,

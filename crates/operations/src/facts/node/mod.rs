@@ -34,7 +34,7 @@ impl From<KubeError> for StepFailure {
     }
 }
 
-/// Hands on the control plane's hosts that can be entered, and why the others can't.
+/// Connects to the control-plane hosts, and says why the others are unreachable.
 pub async fn accesses(
     site: &ClusterSite,
 ) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, StepFailure)>), StepFailure> {
@@ -123,10 +123,12 @@ pub fn zone(node: &Node) -> String {
 
 /// The address of a host among its peers, as the inventory has it.
 pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
-    let told = ["ip", "access_ip", "ansible_host", "ip6", "access_ip6"];
-    let told = told.iter().filter_map(|name| (site.variable)(host, name));
-    let mut told = told.chain([host.to_owned()]);
-    told.find(|text| text.parse::<IpAddr>().is_ok())
+    let candidates = ["ip", "access_ip", "ansible_host", "ip6", "access_ip6"];
+    let candidates = candidates
+        .iter()
+        .filter_map(|name| (site.variable)(host, name));
+    let mut candidates = candidates.chain([host.to_owned()]);
+    candidates.find(|text| text.parse::<IpAddr>().is_ok())
 }
 
 /// The node that a host of the inventory is: by its name, or by its address where nodes are called otherwise.

@@ -79,7 +79,7 @@ mod tests {
         text.split_whitespace().map(str::to_owned).collect()
     }
 
-    fn told(taints: &[NodeTaint]) -> String {
+    fn format_taints(taints: &[NodeTaint]) -> String {
         let each = taints
             .iter()
             .map(|t| format!("{}={}:{}", t.key, t.value, t.effect));
@@ -90,7 +90,7 @@ mod tests {
     fn taints_replace_each_other_by_key_and_effect() {
         let change = |now: &str, change: &str| {
             let now = taints(&[], &words(now)).expect("taints");
-            taints(&now, &words(change)).map(|t| told(&t))
+            taints(&now, &words(change)).map(|t| format_taints(&t))
         };
         assert_eq!(
             change("a=1:NoSchedule", "a=2:NoSchedule").unwrap(),

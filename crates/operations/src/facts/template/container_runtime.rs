@@ -30,7 +30,7 @@ impl ContainerRuntime {
         }
     }
 
-    /// What it reads without being told.
+    /// What it reads by default.
     pub(crate) fn settings(self) -> &'static [&'static str] {
         match self {
             Self::Containerd => &[

@@ -243,7 +243,7 @@ mod tests {
             to: who("node6", "10.0.0.6"),
         };
         let others = ["node2".to_owned()];
-        let told = |shares: Vec<NodeFile>| -> Vec<String> {
+        let describe_files = |shares: Vec<NodeFile>| -> Vec<String> {
             let each = shares.into_iter().map(|share| match share {
                 NodeFile::Sibling(s) => format!("{} with {} by {}", s.path, s.key, s.authority_key),
                 NodeFile::File { path, content, .. } => {
@@ -261,7 +261,9 @@ mod tests {
             each.collect()
         };
         assert_eq!(
-            told(files_to_copy(&files, &adoption, &others, &BTreeMap::new()).expect("shares")),
+            describe_files(
+                files_to_copy(&files, &adoption, &others, &BTreeMap::new()).expect("shares")
+            ),
             [
                 "/s/member-node6.pem with /s/member-node6-key.pem by /s/ca-key.pem",
                 "/e/kubelet.env--node-ip=10.0.0.6\n",

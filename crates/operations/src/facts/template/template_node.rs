@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_of_a_control_plane_are_told_from_those_of_every_node() {
+    fn control_plane_pods_differ_from_pods_of_every_node() {
         let of_plane = |name: &str| is_of_plane(&format!("/etc/kubernetes/manifests/{name}"));
         assert!(of_plane("kube-apiserver.yaml") && of_plane("etcd.yaml"));
         assert!(!of_plane("nginx-proxy.yml") && !is_of_plane("/etc/kubernetes/ssl/ca.crt"));

@@ -101,18 +101,18 @@ pub(super) async fn rescue(
     };
     let path = scratch.path().join(FILE);
     let taken = etcd.snapshot(&path).await;
-    let told = match taken {
+    let snapshot_manifest = match taken {
         Ok(()) => describe(survivor, &mut etcd, &path, version).await,
         Err(error) => Err(failed(&error)),
     };
     etcd.stop().await;
-    let told = told?;
+    let snapshot_manifest = snapshot_manifest?;
     cx.inform(
         None,
         format!(
             "the data on {name} has {} at revision {}",
-            count_of(told.summary.keys, "key"),
-            told.summary.revision
+            count_of(snapshot_manifest.summary.keys, "key"),
+            snapshot_manifest.summary.revision
         ),
     );
     let create = CreateBackupOptions {
@@ -122,7 +122,7 @@ pub(super) async fn rescue(
     };
     let origin = SnapshotSource::File {
         path: &path,
-        told: Box::new(told),
+        snapshot_manifest: Box::new(snapshot_manifest),
     };
     let set = backup::take_set(&cx.site, &create, origin, None, cx).await?;
     drill::drill(&cx.site, &set, &wanted, cx).await?;

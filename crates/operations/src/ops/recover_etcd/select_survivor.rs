@@ -28,7 +28,7 @@ pub(super) struct SurvivingData {
     pub(super) size: u64,
     /// Everybody that the cluster had, as far as it is known.
     pub(super) members: Vec<MemberThen>,
-    /// Hosts of the group that can be entered and aren't empty.
+    /// Hosts of the group that can be reached and aren't empty.
     pub(super) hosts: Vec<String>,
 }
 
@@ -297,7 +297,7 @@ pub(super) async fn read_log<T>(
     Ok(read(&files))
 }
 
-/// All members as whoever runs lists them, else as the hosts were told at their beginning: kubeadm tells each only of those that
+/// All members as whoever runs lists them, else as the hosts were configured at their first start: kubeadm lists for each only those that
 /// were there before it.
 fn members(
     listed: &[ObservedMember],
@@ -306,20 +306,21 @@ fn members(
     if !listed.is_empty() {
         return listed.iter().map(snapshot::member_entry).collect();
     }
-    let told = hosts
+    let configured = hosts
         .iter()
         .flat_map(|(host, ..)| host.settings.initial_cluster());
-    let told: BTreeMap<String, String> = told.map(|(name, url)| (url, name)).collect();
-    let told = told.into_iter();
-    told.map(|(url, name)| MemberThen {
-        name,
-        id: String::new(),
-        peer_urls: vec![url],
-        learner: false,
-        version: None,
-        raft_index: None,
-    })
-    .collect()
+    let configured: BTreeMap<String, String> = configured.map(|(name, url)| (url, name)).collect();
+    let configured = configured.into_iter();
+    configured
+        .map(|(url, name)| MemberThen {
+            name,
+            id: String::new(),
+            peer_urls: vec![url],
+            learner: false,
+            version: None,
+            raft_index: None,
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -167,7 +167,7 @@ pub(super) fn plan(
     let mut groups: BTreeMap<(usize, String), (IssuedCertificate, Vec<CertificateLocation>)> =
         BTreeMap::new();
     let mut signers: BTreeMap<Vec<u8>, Option<usize>> = BTreeMap::new();
-    let (mut told, mut leaves_valid_ones) = (BTreeSet::new(), false);
+    let (mut reported, mut leaves_valid_ones) = (BTreeSet::new(), false);
     let mut remaining = RemainingCertificates::default();
     // Without --within every certificate is renewed, but one that can't be is a failure only when its end is near.
     let soon = now + options.within.map_or(SOON, hours);
@@ -192,7 +192,7 @@ pub(super) fn plan(
         let is_counted =
             is_selected && !place.path.starts_with("/usr/local/share/ca-certificates/");
         let mut tell = |why: String| {
-            if told.insert((issued.der.clone(), why.clone())) {
+            if reported.insert((issued.der.clone(), why.clone())) {
                 let (subject, path, host) = (&issued.subject, &place.path, &place.host);
                 notes.push(format!(
                     "not renewed: '{subject}' ({path} on {host}), {why}"

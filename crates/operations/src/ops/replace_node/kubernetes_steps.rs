@@ -145,7 +145,7 @@ fn forget_conditions(nodes: &mut [Node], name: &str) {
     }
 }
 
-/// The node is on the machine that stands at its address now. One that can't be entered isn't, unless its kubelet speaks.
+/// The node is on the machine that stands at its address now. One that can't be reached isn't, unless its kubelet speaks.
 async fn is_the_same(
     site: &ClusterSite,
     options: &ReplaceOptions,

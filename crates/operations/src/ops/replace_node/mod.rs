@@ -44,7 +44,7 @@ pub struct ReplaceOptions {
     /// How old a proven backup may be; none: there needn't be one.
     pub backup_age: Option<Duration>,
     pub ready_timeout: readiness::ReadyTimeout,
-    /// The person says that the old machine, which can't be entered, is off.
+    /// The operator confirms that the unreachable old machine is powered off.
     pub fenced: bool,
     /// Others may be at work on the nodes.
     pub despite_others: bool,

@@ -38,14 +38,14 @@ pub(super) async fn gather(
     options: &RestoreEtcdOptions,
 ) -> Result<RestoreAccess, StepFailure> {
     let set = find(&cx.site, &options.set)?;
-    let told = set.manifest.snapshot.clone().ok_or_else(|| {
+    let snapshot_manifest = set.manifest.snapshot.clone().ok_or_else(|| {
         StepFailure::new(format!("backup set {} has no etcd snapshot", options.set))
             .hint("find a backup set that has etcd keys: kopsrun backup list")
     })?;
     let snapshot = open_snapshot(&cx.site, &set).await?;
     let (remotes, closed) = etcd::connect_hosts(&cx.site, groups::list_group(&cx.site)?).await;
     let closed = Vec::from_iter(closed.into_iter().map(|(host, why)| (host, why.message)));
-    let set_version = EtcdVersion::parse(&told.etcd_version);
+    let set_version = EtcdVersion::parse(&snapshot_manifest.etcd_version);
     let ChosenHosts {
         hosts,
         empty,
@@ -67,7 +67,7 @@ pub(super) async fn gather(
     let peers = peers(&cx.site, &set, &hosts, &closed).await;
     let shut = closed.iter().map(|(host, _)| host).chain(&empty);
     let shut: Vec<String> = shut.flat_map(|host| addresses(&cx.site, host)).collect();
-    let strangers = told
+    let strangers = snapshot_manifest
         .members
         .iter()
         .filter(|m| {
@@ -110,18 +110,18 @@ pub(super) async fn gather(
     ));
     if alive
         .iter()
-        .any(|(_, revision, _)| *revision > told.summary.revision)
+        .any(|(_, revision, _)| *revision > snapshot_manifest.summary.revision)
     {
         notes.push(
             "a member has newer data than the backup; to keep that data: kopsrun recover"
                 .to_owned(),
         );
     }
-    let (seen_revision, seen_where) = last_seen(&told, known.as_ref(), &alive);
+    let (seen_revision, seen_where) = last_seen(&snapshot_manifest, known.as_ref(), &alive);
     let indices = alive.iter().map(|(_, _, index)| *index);
     let raft_index = indices
         .chain(known.as_ref().map(|seen| seen.raft_index))
-        .chain([told.raft_index])
+        .chain([snapshot_manifest.raft_index])
         .max()
         .unwrap_or_default();
     let seen = known.as_ref();
@@ -130,10 +130,10 @@ pub(super) async fn gather(
         earlier,
         set: set.manifest.set.clone(),
         set_version,
-        set_revision: told.summary.revision,
-        set_keys: told.summary.keys,
-        set_cluster: u64::from_str_radix(&told.cluster_id, 16).ok(),
-        set_size: told.size,
+        set_revision: snapshot_manifest.summary.revision,
+        set_keys: snapshot_manifest.summary.keys,
+        set_cluster: u64::from_str_radix(&snapshot_manifest.cluster_id, 16).ok(),
+        set_size: snapshot_manifest.size,
         verified: set.mark().is_some(),
         foreign,
         quorum,
@@ -177,7 +177,7 @@ async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile,
     let restore = move || {
         let verdict = snapshot::verify(&of, &keys);
         let nodes_missing = of.manifest.missing.len();
-        // What a partial set lacks is told where it is needed.
+        // What a partial set lacks is reported where it is needed.
         if verdict.wrong.len() > nodes_missing {
             return Err(StepFailure::new(format!(
                 "{} can't be restored: {}",
@@ -185,9 +185,10 @@ async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile,
                 verdict.wrong.join("; ")
             )));
         }
-        let told = of.manifest.snapshot.as_ref();
-        let told = told.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
-        Ok(snapshot::open(&of, told, &keys)?)
+        let snapshot_manifest = of.manifest.snapshot.as_ref();
+        let snapshot_manifest = snapshot_manifest
+            .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
+        Ok(snapshot::open(&of, snapshot_manifest, &keys)?)
     };
     tokio::task::spawn_blocking(restore)
         .await
@@ -221,7 +222,7 @@ fn foreign(
     ))
 }
 
-/// Peer URLs of all hosts of the group, of those that can't be entered as the set has them.
+/// Peer URLs of all hosts of the group, of those that can't be reached as the set has them.
 async fn peers(
     site: &ClusterSite,
     set: &BackupSet,
@@ -251,10 +252,10 @@ pub(crate) fn addresses(site: &ClusterSite, host: &str) -> Vec<String> {
         "ip",
         "ansible_host",
     ];
-    let told = variables
+    let addresses = variables
         .iter()
         .filter_map(|name| (site.variable)(host, name));
-    told.chain([host.to_owned()]).collect()
+    addresses.chain([host.to_owned()]).collect()
 }
 
 /// The URL is at one of these addresses.
@@ -265,12 +266,15 @@ pub(crate) fn is_at(url: &str, addresses: &[String]) -> bool {
 
 /// The highest revision that anybody knows of, and who.
 fn last_seen(
-    told: &kopsrun_backup::manifest::SnapshotManifest,
+    snapshot_manifest: &kopsrun_backup::manifest::SnapshotManifest,
     known: Option<&KnownCluster>,
     alive: &[LiveMember],
 ) -> (i64, String) {
     let mut all: BTreeMap<i64, String> = BTreeMap::new();
-    all.insert(told.summary.revision, "in the backup set".to_owned());
+    all.insert(
+        snapshot_manifest.summary.revision,
+        "in the backup set".to_owned(),
+    );
     if let Some(seen) = known {
         let when = seen.at.strftime("%Y-%m-%d %H:%M:%S UTC");
         all.insert(seen.revision, format!("seen by this controller at {when}"));

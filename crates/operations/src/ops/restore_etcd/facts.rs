@@ -72,7 +72,7 @@ pub struct RestoreFacts {
     pub foreign: Option<String>,
     pub quorum: Option<AnsweringMajority>,
     pub machines: Vec<RestoreMachine>,
-    /// Hosts of the group that can't be entered, and why.
+    /// Hosts of the group that can't be reached, and why.
     pub closed: Vec<(String, String)>,
     /// Members of the set that are on no host of the inventory.
     pub strangers: Vec<String>,

@@ -141,7 +141,7 @@ fn with_a_quorum_nothing_is_restored() {
 
 /// With the same address and the same settings it has the same ids as before.
 #[test]
-fn a_single_member_that_came_back_empty_is_told_from_a_healthy_one() {
+fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
     let mut facts = lost();
     facts.machines.truncate(1);
     facts.quorum = serves(7, 1, 1);

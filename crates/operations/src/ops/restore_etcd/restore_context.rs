@@ -105,7 +105,7 @@ impl RestoreContext {
         member_host::all_remotes(&self.hosts, &self.control_plane_hosts)
     }
 
-    /// What the parts are told. Text from hosts: data, never templated.
+    /// The variables of the step file. Text from hosts: data, never templated.
     pub(super) fn vars(&self, host: &RestoreHost) -> Result<IndexMap<String, Value>, StepFailure> {
         let place = host.place();
         let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);

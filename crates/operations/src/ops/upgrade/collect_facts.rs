@@ -88,8 +88,9 @@ pub(super) async fn removed_api_usage(site: &ClusterSite, to: EtcdVersion) -> Ve
     });
     let found = futures::future::join_all(asked).await;
     let found: BTreeSet<String> = found.into_iter().flatten().flatten().collect();
-    let told = |what| format!("a client still uses the API {what}, which v{to} no longer serves");
-    found.into_iter().map(told).collect()
+    let describe =
+        |what| format!("a client still uses the API {what}, which v{to} no longer serves");
+    found.into_iter().map(describe).collect()
 }
 
 fn observe_node(
@@ -98,9 +99,11 @@ fn observe_node(
     options: &UpgradeOptions,
 ) -> Result<ObservedNode, StepFailure> {
     let name = node::name(node).to_owned();
-    let told = kubelet_version(node);
-    let kubelet = EtcdVersion::parse(told).ok_or_else(|| {
-        StepFailure::new(format!("{name}: '{told}' is not a valid kubelet version"))
+    let reported = kubelet_version(node);
+    let kubelet = EtcdVersion::parse(reported).ok_or_else(|| {
+        StepFailure::new(format!(
+            "{name}: '{reported}' is not a valid kubelet version"
+        ))
     })?;
     Ok(ObservedNode {
         zone: node::zone(node),

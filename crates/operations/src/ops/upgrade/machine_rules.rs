@@ -18,7 +18,7 @@ pub(super) struct KubeletMachine {
     pub(super) containerd: Option<EtcdVersion>,
     /// Of the new kubelet, without dashes in front and without values.
     pub(super) flags: BTreeSet<String>,
-    /// It has cgroup v1, and the new kubelet isn't told to accept that.
+    /// It has cgroup v1, and the new kubelet isn't configured to accept that.
     pub(super) refuses_cgroups: bool,
     /// Its kubeadm would leave a minor version out.
     pub(super) skips_kubeadm: bool,

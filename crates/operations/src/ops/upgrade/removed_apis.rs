@@ -35,18 +35,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_gone_by_then_is_told() {
+    fn only_apis_removed_by_the_target_version_are_reported() {
         let metrics = r#"# TYPE apiserver_requested_deprecated_apis gauge
 apiserver_requested_deprecated_apis{group="policy",removed_release="1.25",resource="podsecuritypolicies",subresource="",version="v1beta1"} 1
 apiserver_requested_deprecated_apis{group="",removed_release="",resource="componentstatuses",subresource="",version="v1"} 1
 apiserver_requested_deprecated_apis{group="extensions",removed_release="1.22",resource="ingresses",subresource="",version="v1beta1"} 1
 apiserver_request_total{code="200"} 3
 "#;
-        let told =
+        let removed_by =
             |text: &str| parse_removed_apis(metrics, EtcdVersion::parse(text).expect("a version"));
-        assert!(told("1.21.0").is_empty());
-        assert_eq!(told("1.24.0").len(), 1);
-        let all: Vec<String> = told("1.25.3").into_iter().collect();
+        assert!(removed_by("1.21.0").is_empty());
+        assert_eq!(removed_by("1.24.0").len(), 1);
+        let all: Vec<String> = removed_by("1.25.3").into_iter().collect();
         assert_eq!(
             all,
             [

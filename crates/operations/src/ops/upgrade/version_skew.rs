@@ -54,23 +54,23 @@ pub(super) fn check_skew(
             ("the kubelet", Some(node.kubelet)),
         ] {
             let Some(now) = now else { continue };
-            let told = format!("{what} on {} runs v{now}", node.name);
+            let finding = format!("{what} on {} runs v{now}", node.name);
             if now.major != to.major {
                 return Err(skew_refusal(format!(
-                    "{told}: a change of the major version to v{to} is not supported"
+                    "{finding}: a change of the major version to v{to} is not supported"
                 )));
             }
             match back {
                 false if now > to => {
                     return Err(
-                        skew_refusal(format!("{told}, which is newer than v{to}")).hint(
+                        skew_refusal(format!("{finding}, which is newer than v{to}")).hint(
                             "you can only roll back to the version that a node had before: --back",
                         ),
                     );
                 }
                 true if now < to => {
                     return Err(StepFailure::new(format!(
-                        "{told}: --back needs an older version, but v{to} is newer"
+                        "{finding}: --back needs an older version, but v{to} is newer"
                     )));
                 }
                 _ => {}

@@ -100,17 +100,17 @@ fn the_way_back_goes_one_step() {
 }
 
 #[test]
-fn etcd_is_judged_and_its_way_told() {
+fn etcd_version_is_checked_and_its_upgrade_path_named() {
     let etcd_of = |minor, patch| EtcdVersion {
         major: 3,
         minor,
         patch,
     };
-    let told = |to, minor, patch| etcd(version(to), etcd_of(minor, patch));
-    assert_eq!(told(21, 4, 23), Ok(None));
-    assert!(told(22, 4, 23).is_ok_and(|note| note.is_some_and(|n| n.contains("3.5"))));
-    assert_eq!(told(33, 5, 11), Ok(None));
-    let why = told(33, 4, 30).expect_err("too old");
+    let check_etcd = |to, minor, patch| etcd(version(to), etcd_of(minor, patch));
+    assert_eq!(check_etcd(21, 4, 23), Ok(None));
+    assert!(check_etcd(22, 4, 23).is_ok_and(|note| note.is_some_and(|n| n.contains("3.5"))));
+    assert_eq!(check_etcd(33, 5, 11), Ok(None));
+    let why = check_etcd(33, 4, 30).expect_err("too old");
     assert!(
         why.hints[0].ends_with("upgrade etcd to 3.5.11 or newer"),
         "{why:?}"

@@ -23,11 +23,11 @@ use kopsrun_language::inventory::HostName;
 
 const RECOVER: &str = "recover with the least data loss: kopsrun recover";
 
-fn of_all(what: &'static str, state: FindingState, told: impl Into<String>) -> DoctorFinding {
-    DoctorFinding::new(CLUSTER, what, state, told)
+fn of_all(what: &'static str, state: FindingState, message: impl Into<String>) -> DoctorFinding {
+    DoctorFinding::new(CLUSTER, what, state, message)
 }
 
-/// `entered`: whether a host lets us in; what is wrong with the others is told already.
+/// `entered`: whether a host lets us in; what is wrong with the others is reported already.
 pub(super) fn check_cluster(
     site: &ClusterSite,
     overview: &ClusterOverview,
@@ -83,11 +83,11 @@ pub(super) fn check_cluster(
         unchecked.push("backups");
     }
     if !unchecked.is_empty() {
-        let told = format!(
+        let message = format!(
             "not checked, because no host is usable: {}",
             unchecked.join(", ")
         );
-        findings.push(of_all("access", FindingState::Warning, told));
+        findings.push(of_all("access", FindingState::Warning, message));
     }
     findings.extend(expiry_findings(certificates));
     for (host, why) in certificates.unread.iter().filter(|(host, _)| entered(host)) {
@@ -121,8 +121,8 @@ pub(super) fn check_cluster(
         Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
     }));
     findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
-        let told = format!("kopsrun {} was started and has not finished", run.command);
-        of_all("runs", FindingState::Warning, told)
+        let message = format!("kopsrun {} was started and has not finished", run.command);
+        of_all("runs", FindingState::Warning, message)
             .advise(format!("resume it: kopsrun resume {}", run.id))
     }));
     findings
@@ -149,7 +149,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     for seen in view.failed_members() {
         let label = seen.member.label();
         let start = "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node NODE";
-        let (told, advice) = match &seen.health {
+        let (message, advice) = match &seen.health {
             MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
                 "is a learner that doesn't answer".to_owned(),
                 format!(
@@ -164,34 +164,34 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
                 format!("if nobody is working on it: kopsrun etcd promote {label}"),
             ),
         };
-        let told = format!("etcd member {label} {told}");
+        let message = format!("etcd member {label} {message}");
         // Without a quorum, or under an alarm, nothing that is done to one member leads out.
         let is_alone = voters.has_quorum() && view.alarms.is_empty();
         let advice = if is_alone { &advice } else { RECOVER };
-        findings.push(of_all("etcd", FindingState::Bad, told).advise(advice));
+        findings.push(of_all("etcd", FindingState::Bad, message).advise(advice));
     }
     if !voters.has_quorum() {
-        let told = format!(
+        let message = format!(
             "QUORUM IS LOST: {} of {} voters are healthy, {} are needed",
             voters.healthy,
             voters.total,
             voters.quorum()
         );
-        findings.push(of_all("etcd", FindingState::Bad, told).advise(RECOVER));
+        findings.push(of_all("etcd", FindingState::Bad, message).advise(RECOVER));
     } else if voters.total < 3 {
-        let told = format!(
+        let message = format!(
             "with {}, etcd tolerates no failure",
             count_of(voters.total, "voter")
         );
         findings.push(
-            of_all("etcd", FindingState::Warning, told)
+            of_all("etcd", FindingState::Warning, message)
                 .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
         );
     } else if voters.total.is_multiple_of(2) {
         let (all, fewer) = (voters.total, voters.total - 1);
-        let told = format!("{all} voters tolerate no more failures than {fewer}");
+        let message = format!("{all} voters tolerate no more failures than {fewer}");
         findings.push(
-            of_all("etcd", FindingState::Warning, told)
+            of_all("etcd", FindingState::Warning, message)
                 .advise("add or remove a member to get an odd number"),
         );
     }
@@ -214,25 +214,25 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
     let largest = statuses.map(|status| status.db_size).max();
     if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
-        let told = format!(
+        let message = format!(
             "the database size is {} MiB: etcd refuses writes at its quota of {} MiB",
             size >> 20,
             etcd.quota >> 20
         );
-        findings.push(of_all("etcd", FindingState::Warning, told).advise(reclaim));
+        findings.push(of_all("etcd", FindingState::Warning, message).advise(reclaim));
     }
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
-        let told = format!("no access to etcd: {}", without_host(host, why));
+        let message = format!("no access to etcd: {}", without_host(host, why));
         let advice = if why.contains("certificate") {
             "check the host's certificates: kopsrun certs check NODE"
         } else {
             "see this host's layout line; if its machine is new: kopsrun replace-node NODE"
         };
-        findings.push(DoctorFinding::new(host, "etcd", FindingState::Bad, told).advise(advice));
+        findings.push(DoctorFinding::new(host, "etcd", FindingState::Bad, message).advise(advice));
     }
     if findings.is_empty() {
-        let told = format!("{} voters, all healthy", voters.total);
-        findings.push(of_all("etcd", FindingState::Fine, told));
+        let message = format!("{} voters, all healthy", voters.total);
+        findings.push(of_all("etcd", FindingState::Fine, message));
     }
     findings
 }
@@ -252,7 +252,7 @@ fn nodes_of(
         };
         let host = hosts.iter().find(is_it);
         let name = host.map_or(node.name.as_str(), |host| &**host);
-        let finding = |state, told: String| DoctorFinding::new(name, "node", state, told);
+        let finding = |state, message: String| DoctorFinding::new(name, "node", state, message);
         let mut lines = certificates.certificates.iter();
         let is_locked_out = lines.any(|line| line.node == name && line.locks_kubelet_out());
         match node.ready.as_str() {
@@ -286,14 +286,14 @@ fn nodes_of(
         if let (Some(kubelet), Some(server)) = (kubelet, server)
             && !is_supported_skew(kubelet, server)
         {
-            let told =
+            let message =
                 format!("unsupported version skew: kubelet v{kubelet}, API server v{server}");
             let to = if kubelet > server {
                 format!("upgrade the control plane first: kopsrun upgrade --to v{kubelet}")
             } else {
                 format!("kopsrun upgrade --to v{server} --limit {name}")
             };
-            findings.push(finding(FindingState::Bad, told).advise(to));
+            findings.push(finding(FindingState::Bad, message).advise(to));
         }
     }
     for host in groups::workers(site) {
@@ -314,8 +314,8 @@ fn nodes_of(
         }
     }
     if findings.is_empty() {
-        let told = format!("{}, all Ready", count_of(kubernetes.nodes.len(), "node"));
-        findings.push(of_all("kubernetes", FindingState::Fine, told));
+        let message = format!("{}, all Ready", count_of(kubernetes.nodes.len(), "node"));
+        findings.push(of_all("kubernetes", FindingState::Fine, message));
     }
     findings
 }
@@ -333,7 +333,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
         }
         hosts.push(&line.node);
         let place = &line.found.place;
-        let (state, told) = match (line.state, line.problems.first()) {
+        let (state, message) = match (line.state, line.problems.first()) {
             (Ending::Expired, _) => (FindingState::Bad, format!("{place} has expired")),
             (Ending::Fine, Some(problem)) => (FindingState::Warning, format!("{place}: {problem}")),
             _ => (
@@ -342,14 +342,14 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
             ),
         };
         findings.push(
-            DoctorFinding::new(&line.node, "certificates", state, told).advise(
+            DoctorFinding::new(&line.node, "certificates", state, message).advise(
                 "list all certificates: kopsrun certs list; renew them: kopsrun certs renew",
             ),
         );
     }
     if findings.is_empty() && !certificates.certificates.is_empty() {
-        let told = format!("none expires within {} days", SOON.as_hours() / 24);
-        findings.push(of_all("certificates", FindingState::Fine, told));
+        let message = format!("none expires within {} days", SOON.as_hours() / 24);
+        findings.push(of_all("certificates", FindingState::Fine, message));
     }
     findings
 }

@@ -51,13 +51,13 @@ impl MachineReadings {
         })
     }
 
-    fn read(told: &str, before: Timestamp, after: Timestamp) -> Self {
+    fn read(output: &str, before: Timestamp, after: Timestamp) -> Self {
         let mut machine = Self {
-            ahead: clock::offset(told, [before, after]),
-            disks: disk::read(told),
+            ahead: clock::offset(output, [before, after]),
+            disks: disk::read(output),
             ..Self::default()
         };
-        for line in told.lines() {
+        for line in output.lines() {
             let (word, text) = line.split_once(' ').unwrap_or((line, ""));
             match word {
                 "user" => machine.root = text == "0",
@@ -76,7 +76,7 @@ impl MachineReadings {
 
 /// Each thing that was looked at, fine or not.
 pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
-    let fine = |what, told: &str| DoctorFinding::new(host, what, FindingState::Fine, told);
+    let fine = |what, message: &str| DoctorFinding::new(host, what, FindingState::Fine, message);
     let mut findings = vec![fine("ssh", "login works")];
     findings.push(if machine.root {
         fine("root", "tasks run as root")
@@ -89,8 +89,8 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
     findings.extend(disks(host, machine));
     findings.push(match machine.memory {
         Some(left) if left.free_mib < memory::LIMIT_MIB => {
-            let told = format!("only {} MiB of memory is available", left.free_mib);
-            DoctorFinding::new(host, "memory", FindingState::Warning, told)
+            let message = format!("only {} MiB of memory is available", left.free_mib);
+            DoctorFinding::new(host, "memory", FindingState::Warning, message)
                 .advise("the kubelet evicts pods below 100 MiB; see what uses the memory: ps aux --sort=-rss")
         }
         _ => fine("memory", "enough memory is available"),
@@ -105,9 +105,9 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
             } else {
                 FindingState::Warning
             };
-            let told = format!("failed systemd units: {}", failed.join(", "));
+            let message = format!("failed systemd units: {}", failed.join(", "));
             let log = format!("read the log on the host: journalctl -u {}", failed[0]);
-            DoctorFinding::new(host, "services", state, told).advise(log)
+            DoctorFinding::new(host, "services", state, message).advise(log)
         }
     });
     findings
@@ -128,13 +128,13 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
             FindingState::Warning
         };
         let seconds = off.as_secs_f64();
-        let told = format!("the clock is {seconds:.1} s {direction} the controller's");
-        return DoctorFinding::new(host, "clock", state, told).advise(set);
+        let message = format!("the clock is {seconds:.1} s {direction} the controller's");
+        return DoctorFinding::new(host, "clock", state, message).advise(set);
     }
     // The clock of a container is its host's business.
     if machine.synchronized == Some(false) && !machine.container {
-        let told = "time synchronisation is off (the clock happens to be correct)";
-        return DoctorFinding::new(host, "clock", FindingState::Warning, told).advise(set);
+        let message = "time synchronisation is off (the clock happens to be correct)";
+        return DoctorFinding::new(host, "clock", FindingState::Warning, message).advise(set);
     }
     DoctorFinding::new(host, "clock", FindingState::Fine, "the clock is correct")
 }
@@ -143,13 +143,13 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     // Others than root may write next to nothing.
     for place in machine.read_only.iter().filter(|_| machine.root) {
-        let told = format!("{place} is not writable");
+        let message = format!("{place} is not writable");
         findings.push(
-            DoctorFinding::new(host, "disk", FindingState::Bad, told)
+            DoctorFinding::new(host, "disk", FindingState::Bad, message)
                 .advise("check whether a failing disk was remounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
         );
     }
-    // Most directories lie on one disk: it is told once.
+    // Most directories lie on one disk: it is reported once.
     let mut known: Vec<u64> = Vec::new();
     for (place, disk) in &machine.disks {
         if known.contains(&disk.device) {
@@ -165,7 +165,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         } else {
             FindingState::Warning
         };
-        let told = if space < SPACE {
+        let message = if space < SPACE {
             format!(
                 "{:.0} % disk space free on {place} ({} MiB)",
                 space * 100.0,
@@ -177,7 +177,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         let look = format!(
             "see what uses the space: du -xh {place} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M"
         );
-        findings.push(DoctorFinding::new(host, "disk", state, told).advise(look));
+        findings.push(DoctorFinding::new(host, "disk", state, message).advise(look));
     }
     if findings.is_empty() {
         findings.push(DoctorFinding::new(
@@ -206,9 +206,9 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
             .collect::<Vec<_>>()
     };
     for (_, hosts) in same(|machine| &machine.id) {
-        let told = format!("{hosts} have the same /etc/machine-id: one is a clone of the other");
+        let message = format!("{hosts} have the same /etc/machine-id: one is a clone of the other");
         findings.push(
-            DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, told)
+            DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, message)
                 .advise(
                     "give the clone a new id: rm /etc/machine-id; systemd-machine-id-setup; reboot",
                 )
@@ -216,10 +216,10 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
         );
     }
     for (name, hosts) in same(|machine| &machine.name) {
-        let told =
+        let message =
             format!("{hosts} have the same hostname {name}: they would register as one node");
         findings.push(
-            DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, told)
+            DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, message)
                 .advise("rename one before its kubelet starts: hostnamectl set-hostname NAME"),
         );
     }
@@ -238,17 +238,17 @@ mod tests {
     }
 
     /// What isn't fine of a machine that tells this.
-    fn wrong(told: &str) -> Vec<String> {
-        wrong_with_memory(told, 512_000)
+    fn wrong(message: &str) -> Vec<String> {
+        wrong_with_memory(message, 512_000)
     }
 
-    fn wrong_with_memory(told: &str, free_kib: u64) -> Vec<String> {
-        let mut machine = MachineReadings::read(told, at(1_766_300_000), at(1_766_300_001));
+    fn wrong_with_memory(message: &str, free_kib: u64) -> Vec<String> {
+        let mut machine = MachineReadings::read(message, at(1_766_300_000), at(1_766_300_001));
         machine.memory = Some(memory::MemoryUse::from_kib([900_000, free_kib]));
         let findings = check_machine("node1", &machine).into_iter();
         findings
             .filter(|finding| finding.state > FindingState::Fine)
-            .map(|finding| format!("{:?} {}: {}", finding.state, finding.what, finding.told))
+            .map(|finding| format!("{:?} {}: {}", finding.state, finding.what, finding.message))
             .collect()
     }
 
@@ -322,14 +322,17 @@ mod tests {
             ("b".to_owned(), machine("1", "b")),
             ("c".to_owned(), machine("2", "a")),
         ];
-        let told: Vec<String> = compare_machines(&all).into_iter().map(|f| f.told).collect();
+        let message: Vec<String> = compare_machines(&all)
+            .into_iter()
+            .map(|f| f.message)
+            .collect();
         assert!(
-            told[0].starts_with("a and b have the same /etc/machine-id"),
-            "{told:?}"
+            message[0].starts_with("a and b have the same /etc/machine-id"),
+            "{message:?}"
         );
         assert!(
-            told[1].starts_with("a and c have the same hostname a"),
-            "{told:?}"
+            message[1].starts_with("a and c have the same hostname a"),
+            "{message:?}"
         );
     }
 }

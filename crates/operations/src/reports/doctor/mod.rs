@@ -42,7 +42,7 @@ pub struct DoctorFinding {
     /// `ssh`, `clock`, `disk`…: stable, for programs.
     pub what: &'static str,
     pub state: FindingState,
-    pub told: String,
+    pub message: String,
     /// What to do about it, most likely first.
     pub advice: Vec<String>,
 }
@@ -51,12 +51,17 @@ pub struct DoctorFinding {
 pub const CLUSTER: &str = "cluster";
 
 impl DoctorFinding {
-    fn new(about: &str, what: &'static str, state: FindingState, told: impl Into<String>) -> Self {
+    fn new(
+        about: &str,
+        what: &'static str,
+        state: FindingState,
+        message: impl Into<String>,
+    ) -> Self {
         Self {
             about: about.to_owned(),
             what,
             state,
-            told: told.into(),
+            message: message.into(),
             advice: Vec::new(),
         }
     }
@@ -67,14 +72,14 @@ impl DoctorFinding {
     }
 
     fn from_failure(about: &str, what: &'static str, why: StepFailure) -> Self {
-        let told = without_host(about, &why.message);
+        let message = without_host(about, &why.message);
         Self {
             advice: why.hints,
             ..Self::new(
                 about,
                 what,
                 FindingState::Bad,
-                told.trim().replace('\n', " "),
+                message.trim().replace('\n', " "),
             )
         }
     }
@@ -144,10 +149,11 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
         let again = doubted.map(async |host| (host, api::readiness(site, host).await));
         for (host, ready) in join_all(again).await {
             if let Err(why) = ready {
-                let told = format!("its API server isn't ready: {}", why.replace('\n', " "));
+                let message = format!("its API server isn't ready: {}", why.replace('\n', " "));
                 let advice = "read its log on the host: journalctl -u kube-apiserver; for a static pod: crictl logs";
-                findings
-                    .push(DoctorFinding::new(host, "api", FindingState::Bad, told).advise(advice));
+                findings.push(
+                    DoctorFinding::new(host, "api", FindingState::Bad, message).advise(advice),
+                );
             }
         }
     }
@@ -219,8 +225,8 @@ async fn check_etcd_data(
             DoctorFinding::from_failure(CLUSTER, WHAT, why)
         }
         Err(why) => {
-            let told = format!("the members' data were not compared: {why}");
-            DoctorFinding::new(CLUSTER, WHAT, FindingState::Warning, told)
+            let message = format!("the members' data were not compared: {why}");
+            DoctorFinding::new(CLUSTER, WHAT, FindingState::Warning, message)
                 .advise("try it again: kopsrun etcd status --hashes")
         }
     })
@@ -233,17 +239,17 @@ async fn check_route(
     serving: &[String],
 ) -> Option<DoctorFinding> {
     let (host, port) = route.kubelet.as_ref()?;
-    let finding = |state, told| DoctorFinding::new(&route.remote.name, "route", state, told);
+    let finding = |state, message| DoctorFinding::new(&route.remote.name, "route", state, message);
     // An API server that waits two seconds for etcd says "not ready" once, and nothing is wrong with the way to it.
     if !route.answers().await && !route.answers().await {
-        let told = format!(
+        let message = format!(
             "no API server is ready at the address that the kubelet uses: {host}, port {port}"
         );
-        return Some(finding(FindingState::Bad, told).advise(format!("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in {}", route.kubeconfig)));
+        return Some(finding(FindingState::Bad, message).advise(format!("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in {}", route.kubeconfig)));
     }
-    let told = route.balancer_problem(site, serving)?;
+    let message = route.balancer_problem(site, serving)?;
     Some(
-        finding(FindingState::Warning, told)
+        finding(FindingState::Warning, message)
             .advise("correct the `server` lines of nginx or haproxy on the node, then reload it"),
     )
 }

@@ -34,12 +34,12 @@ pub(super) async fn check(
         .members
         .iter()
         .find(|seen| !seen.member.learner && found.contains(&format!(":{},", seen.member.id)))?;
-    let told = format!(
+    let message = format!(
         "{} is a voter, but the stored member list has it as a learner: etcd 3.6 would not start",
         voter.member.label()
     );
     Some(
-        DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, told)
+        DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, message)
             .advise("the upgrade to 3.6 repairs this: kopsrun etcd upgrade --to 3.6 --plan"),
     )
 }

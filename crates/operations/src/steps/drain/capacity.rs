@@ -39,7 +39,7 @@ pub fn unschedulable_pods<'a>(
         .filter(|(name, _)| *name != leaving)
         .collect();
     for pod in all.iter().filter(|pod| !has_finished(pod)) {
-        if let Some(free) = node_of(pod).and_then(|home| free.get_mut(home)) {
+        if let Some(free) = node_of(pod).and_then(|node_name| free.get_mut(node_name)) {
             let taken = resource_requests(pod);
             free.cpu -= taken.cpu;
             free.memory -= taken.memory;
@@ -169,10 +169,10 @@ mod tests {
             }))
             .expect("a node")
         };
-        let pod = |name: &str, home: &str, memory: &str| -> Pod {
+        let pod = |name: &str, node_name: &str, memory: &str| -> Pod {
             serde_json::from_value(json!({
                 "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name },
-                "spec": { "nodeName": home, "containers": [
+                "spec": { "nodeName": node_name, "containers": [
                     { "name": "a", "resources": { "requests": { "memory": memory } } }
                 ] },
             }))

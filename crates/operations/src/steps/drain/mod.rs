@@ -248,7 +248,7 @@ impl ApiSilence {
     }
 }
 
-/// Pods that keep the node from being empty. Where the kubelet is silent, those that were told to end never will be seen to:
+/// Pods that keep the node from being empty. Where the kubelet is silent, those that were asked to end never will be seen to:
 /// they go with the node's object.
 async fn remaining_pods<'a>(
     kube: &KubeClient,

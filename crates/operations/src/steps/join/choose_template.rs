@@ -134,7 +134,7 @@ pub(super) async fn choose_template(
     Err(closed.into_iter().fold(failure, StepFailure::hint))
 }
 
-/// Of the new machines that get the programs of a node. Those that can't be entered are refused later.
+/// Of the new machines that get the programs of a node. Those that can't be reached are refused later.
 async fn copied_architecture(
     site: &ClusterSite,
     hosts: &[String],

@@ -242,7 +242,7 @@ impl JoinContext {
     fn check_sysctls(&self, host: &str, own: &NodeSystem) -> Result<(), StepFailure> {
         let wanted = self.peer.system.wanted_sysctls();
         for (key, _) in USUAL_SYSCTLS {
-            // A kubelet sets the others itself, unless it is told not to.
+            // A kubelet sets the others itself, unless it is configured not to.
             let is_needed = key.starts_with("net.") || self.peer.system.sysctls.contains_key(key);
             if let Some((value, file)) = own.sysctls.get(key)
                 && is_needed

@@ -57,7 +57,7 @@ pub(super) async fn of_new_machine(
         {
             hostname(site, machine, all).await?
         }
-        // A kubelet registers in small letters, whatever it is told.
+        // A kubelet registers in small letters, whatever its flag says.
         None => host.to_lowercase(),
     };
     Ok(NodeNames {

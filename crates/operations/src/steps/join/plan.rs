@@ -27,7 +27,7 @@ pub(super) struct MachineFacts {
     pub(super) name_is_in_use: bool,
     /// Why it doesn't get to the API server.
     pub(super) no_api: Option<String>,
-    /// Its labels or taints in the inventory, or its hostname. Told when the machine itself is fit.
+    /// Its labels or taints in the inventory, or its hostname. Reported when the machine itself is fit.
     pub(super) wrong_setting: Option<StepFailure>,
 }
 

@@ -9,16 +9,16 @@ use crate::steps::{drain, leave};
 impl JoinContext {
     /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
     pub(super) async fn undo_join(&self, new_nodes: &[NewNode]) -> Result<String, StepFailure> {
-        let mut told = Vec::new();
+        let mut outcomes = Vec::new();
         for new_node in new_nodes {
             let host = &new_node.host;
             let is_member = crate::engine::groups::is_member(&self.cx.site, host);
             // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
-            told.push(if (is_member || self.plane) && self.peer.etcd_pod { format!(
+            outcomes.push(if (is_member || self.plane) && self.peer.etcd_pod { format!(
                 "the kubelet on {host} keeps running for its etcd member (kopsrun remove-node {host} removes both)"
             ) } else { self.leave(new_node, is_member).await? });
         }
-        Ok(told.join("; "))
+        Ok(outcomes.join("; "))
     }
 
     /// Its member of etcd is gone, or never was.
@@ -27,8 +27,8 @@ impl JoinContext {
             .new_nodes
             .iter()
             .map(|new_node| self.leave(new_node, false));
-        let told = futures::future::try_join_all(leave).await?;
-        Ok(told.join("; "))
+        let outcomes = futures::future::try_join_all(leave).await?;
+        Ok(outcomes.join("; "))
     }
 
     async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {

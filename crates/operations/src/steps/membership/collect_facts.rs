@@ -42,7 +42,7 @@ pub(super) struct ClusterAccess {
     target: String,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
-    /// Hosts that couldn't be entered.
+    /// Hosts that couldn't be reached.
     pub(super) closed: BTreeMap<String, StepFailure>,
     /// The new machine shows a key that nobody has confirmed.
     pub(super) new_key: Option<UnconfirmedKey>,

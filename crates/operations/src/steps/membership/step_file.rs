@@ -112,7 +112,7 @@ impl MembershipContext {
         template.service.edit_files(&template.host, files, settings)
     }
 
-    /// What the parts are told. Text from hosts: data, never templated.
+    /// The variables of the step file. Text from hosts: data, never templated.
     async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, StepFailure> {
         let service = &self.template_member.service;
         let files = self.member_files().await?;

@@ -10,7 +10,7 @@ use crate::steps::membership::remove_member::MemberRemoval;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::sync::Arc;
 
-/// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not told the API servers yet.
+/// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not updated the API servers yet.
 pub(super) struct EtcdMembership {
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) id: Option<u64>,

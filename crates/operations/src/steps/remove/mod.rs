@@ -79,7 +79,7 @@ pub(crate) struct RemoveContext {
     host: String,
     /// Kubernetes' name of the node.
     node: String,
-    /// The machine; none where it can't be entered.
+    /// The machine; none where it can't be reached.
     remote: Option<RemoteHost>,
     /// It is of the control plane.
     plane: bool,
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn a_machine_of_another_cluster_is_known_by_its_authority() {
-        let told = |der: &[u8]| {
+        let encode_pem = |der: &[u8]| {
             let pem = format!(
                 "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
                 STANDARD.encode(der)
@@ -415,8 +415,8 @@ mod tests {
             STANDARD.encode(pem)
         };
         let ours = [b"ours".to_vec()];
-        assert!(is_of_another(&told(b"theirs"), &ours));
-        assert!(!is_of_another(&told(b"ours"), &ours));
+        assert!(is_of_another(&encode_pem(b"theirs"), &ours));
+        assert!(!is_of_another(&encode_pem(b"ours"), &ours));
         // Its kubelet has no access, or names a file.
         assert!(!is_of_another("", &ours));
     }

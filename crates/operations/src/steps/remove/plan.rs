@@ -34,7 +34,7 @@ pub struct RemoveFacts {
     /// How many other control planes answer.
     pub other_planes: usize,
     pub in_inventory: bool,
-    /// Why its machine can't be entered.
+    /// Why its machine can't be reached.
     pub unreachable: Option<StepFailure>,
     /// At its address is another machine than the one that Kubernetes knows.
     pub other_machine: bool,

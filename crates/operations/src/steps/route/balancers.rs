@@ -64,7 +64,7 @@ struct ServerLine<'a> {
     plane: &'a BackendHost,
 }
 
-/// New settings lie here until the balancer was told of them, so that a later run tells it if this one is killed.
+/// New settings lie here until the balancer has reloaded them, so that a later run reloads it if this one is killed.
 fn pending_path(path: &str) -> String {
     format!("{path}.kopsrun")
 }

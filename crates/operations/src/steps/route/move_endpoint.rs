@@ -28,7 +28,7 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
     ("kube-system", "kube-proxy"),
     ("kube-public", "cluster-info"),
 ];
-/// On kube-proxy's ConfigMap from its change until its pods were told to restart.
+/// On kube-proxy's ConfigMap from its change until its pods were restarted.
 const RESTART_DUE: &str = "kopsrun.io/restart-due";
 /// Pause and limit for a restarted kubelet to renew its lease.
 const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));

@@ -187,14 +187,18 @@ pub async fn newest(
     }
 }
 
-/// Tell all stores that have the set whether it is proven. It is so wherever copies lie: a store that fails is told, and stops
+/// Tell all stores that have the set whether it is proven. It is so wherever copies lie: a store that fails is reported, and stops
 /// nothing.
 pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: &dyn EventSink) {
-    let told = places
+    let described = places
         .stores
         .iter()
         .map(|store| store::sync_verification(set, store.as_ref()));
-    for why in join_all(told).await.into_iter().filter_map(Result::err) {
+    for why in join_all(described)
+        .await
+        .into_iter()
+        .filter_map(Result::err)
+    {
         sink.warn(None, format!(
                 "the verification status could not be written to a store: {why}; when the store works again: kopsrun backup copy {}",
                 set.manifest.set

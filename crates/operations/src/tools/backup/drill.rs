@@ -71,7 +71,7 @@ pub async fn verify_set(
     (wanted, depth): (&DrillPrograms, DrillDepth<'_>),
     sink: &dyn EventSink,
 ) -> Result<DrillVerification, StepFailure> {
-    let told = set
+    let snapshot_manifest = set
         .manifest
         .snapshot
         .as_ref()
@@ -88,10 +88,10 @@ pub async fn verify_set(
             "can't check that the set belongs to this cluster: the cluster is unreachable and unknown to this controller".to_owned(),
         ),
     }
-    let of = EtcdVersion::parse(&told.etcd_version).ok_or_else(|| {
+    let of = EtcdVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
         StepFailure::new(format!(
             "the backup set has an invalid etcd version: '{}'",
-            told.etcd_version
+            snapshot_manifest.etcd_version
         ))
     })?;
     let place = place(site, of, wanted, None, sink).await?;
@@ -101,14 +101,14 @@ pub async fn verify_set(
         MessageLevel::Info,
         format!("starting a temporary etcd {version} from {place}"),
     );
-    match serve(site, (set, told), place, (wanted, depth), sink).await {
+    match serve(site, (set, snapshot_manifest), place, (wanted, depth), sink).await {
         Ok((seconds, hash_compared, api_server)) => {
             let mark = DrillVerification {
                 at: Timestamp::now(),
                 manifest_sha256: set.manifest_sha256()?,
                 etcd_version: version.to_string(),
-                revision: told.summary.revision,
-                keys: told.summary.keys,
+                revision: snapshot_manifest.summary.revision,
+                keys: snapshot_manifest.summary.keys,
                 hash_compared,
                 seconds,
                 api_server,
@@ -156,14 +156,18 @@ fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
 /// Start it, compare, and say how long it took until it served, whether hashes were compared, and what an API server read.
 async fn serve(
     site: &ClusterSite,
-    (set, told): (&BackupSet, &SnapshotManifest),
+    (set, snapshot_manifest): (&BackupSet, &SnapshotManifest),
     place: TemporaryEtcdHost,
     (programs, depth): (&DrillPrograms, DrillDepth<'_>),
     sink: &dyn EventSink,
 ) -> Result<(f64, bool, Option<ApiServerReads>), StepFailure> {
     let version = place.version();
     let begin = Instant::now();
-    let (of, name, keys) = (set.clone(), told.file.clone(), site.backup_keys.clone());
+    let (of, name, keys) = (
+        set.clone(),
+        snapshot_manifest.file.clone(),
+        site.backup_keys.clone(),
+    );
     let opened = tokio::task::spawn_blocking(move || of.open(&name, &keys))
         .await
         .map_err(|error| StepFailure::new(error.to_string()))??;
@@ -179,7 +183,7 @@ async fn serve(
         .map_err(|error| failed(&error))?;
     let seconds = begin.elapsed().as_secs_f64();
     let checked = async {
-        let compared = compare(&mut etcd, told, version).await?;
+        let compared = compare(&mut etcd, snapshot_manifest, version).await?;
         let DrillDepth::ApiServer(stop) = depth else {
             return Ok((seconds, compared, None));
         };
@@ -188,7 +192,7 @@ async fn serve(
         let api_server = ApiServerDrill {
             site,
             set,
-            snapshot: told,
+            snapshot: snapshot_manifest,
             file: opened.path(),
             scratch: scratch.path(),
             programs,
@@ -205,23 +209,28 @@ async fn serve(
 /// The same revision, the same number of keys, the same hash as the member had. False: there is no hash to compare with.
 async fn compare(
     etcd: &mut TrialResult,
-    told: &SnapshotManifest,
+    snapshot_manifest: &SnapshotManifest,
     version: EtcdVersion,
 ) -> Result<bool, StepFailure> {
     let asked = |error: TemporaryEtcdError| StepFailure::new(error.to_string());
     let (revision, keys) = etcd.count().await.map_err(asked)?;
     // An etcd without any key is at revision 1, and there is no pair in the snapshot that says so.
-    if (revision, keys) != (told.summary.revision.max(1), told.summary.keys) {
+    if (revision, keys)
+        != (
+            snapshot_manifest.summary.revision.max(1),
+            snapshot_manifest.summary.keys,
+        )
+    {
         return Err(StepFailure::new(format!(
             "the restored etcd has {} at revision {revision}, but the backup set has {} at revision {}",
             count_of(keys, "key"),
-            told.summary.keys,
-            told.summary.revision
+            snapshot_manifest.summary.keys,
+            snapshot_manifest.summary.revision
         )));
     }
-    let same_minor =
-        EtcdVersion::parse(&told.etcd_version).is_some_and(|v| v.minor == version.minor);
-    let Some(then) = told.hash_kv.filter(|_| same_minor) else {
+    let same_minor = EtcdVersion::parse(&snapshot_manifest.etcd_version)
+        .is_some_and(|v| v.minor == version.minor);
+    let Some(then) = snapshot_manifest.hash_kv.filter(|_| same_minor) else {
         return Ok(false);
     };
     let (mut hash, mut begin) = etcd.hash_kv(then.revision).await.map_err(asked)?;
@@ -238,7 +247,7 @@ async fn compare(
     } else {
         Err(StepFailure::new(format!(
             "the restored data differs: the hash at revision {} is {hash}, but etcd member {} had {}",
-            then.revision, told.member, then.hash
+            then.revision, snapshot_manifest.member, then.hash
         )))
     }
 }

@@ -31,10 +31,10 @@ pub fn fetch(
         Ok::<_, StepFailure>(())
     };
     if nodes.is_empty()
-        && let Some(told) = &set.manifest.snapshot
+        && let Some(snapshot_manifest) = &set.manifest.snapshot
     {
-        let opened = snapshot::open(set, told, keys)?;
-        put(&told.file, opened.path())?;
+        let opened = snapshot::open(set, snapshot_manifest, keys)?;
+        put(&snapshot_manifest.file, opened.path())?;
     }
     let all = set.manifest.nodes.iter().map(|archive| &archive.node);
     for node in if nodes.is_empty() {

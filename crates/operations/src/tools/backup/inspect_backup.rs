@@ -45,9 +45,9 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
 }
 
 fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, StepFailure> {
-    let told = set.manifest.snapshot.as_ref().ok_or_else(|| {
+    let snapshot_manifest = set.manifest.snapshot.as_ref().ok_or_else(|| {
         StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set))
             .hint("see which sets have a snapshot: kopsrun backup list")
     })?;
-    Ok(snapshot::open(set, told, keys)?)
+    Ok(snapshot::open(set, snapshot_manifest, keys)?)
 }

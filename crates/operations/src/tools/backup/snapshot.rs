@@ -47,7 +47,7 @@ pub async fn import(
     Ok(imported.map_err(|error| StepFailure::new(error.to_string()))??)
 }
 
-/// The cluster, and the member that a snapshot should come from; what a person should know of either is told.
+/// The cluster, and the member that a snapshot should come from; what a person should know of either is reported.
 pub(crate) async fn choose(
     site: &ClusterSite,
     sink: &dyn EventSink,
@@ -147,7 +147,7 @@ impl SnapshotVerdict {
             }
             other => other.to_string(),
         };
-        // What opens none of the files is told once.
+        // What opens none of the files is reported once.
         if !self.locked || self.wrong.is_empty() {
             self.wrong.push(sentence);
         }
@@ -157,30 +157,34 @@ impl SnapshotVerdict {
 /// The snapshot of a set, after it was read page by page and compared with the manifest.
 pub(crate) fn open(
     set: &BackupSet,
-    told: &manifest::SnapshotManifest,
+    snapshot_manifest: &manifest::SnapshotManifest,
     keys: &DecryptionKeys,
 ) -> Result<PlainFile, BackupError> {
-    let opened = set.open(&told.file, keys)?;
+    let opened = set.open(&snapshot_manifest.file, keys)?;
     let damaged = |reason: String| BackupError::Damaged {
-        path: set.dir.entry(&told.file),
+        path: set.dir.entry(&snapshot_manifest.file),
         reason,
     };
     let found = check(opened.path()).map_err(|why| damaged(why.to_string()))?;
-    if !found.members.is_empty() && !found.members.contains(&told.member_id) {
+    if !found.members.is_empty() && !found.members.contains(&snapshot_manifest.member_id) {
         return Err(damaged(format!(
             "the snapshot is from another cluster: its source member {} is not in its member list ({})",
-            told.member_id,
+            snapshot_manifest.member_id,
             found.members.join(", ")
         )));
     }
-    let same =
-        (found.size, &found.sha256, &found.summary) == (told.size, &told.sha256, &told.summary);
+    let same = (found.size, &found.sha256, &found.summary)
+        == (
+            snapshot_manifest.size,
+            &snapshot_manifest.sha256,
+            &snapshot_manifest.summary,
+        );
     if same {
         Ok(opened)
     } else {
         Err(damaged(format!(
             "the snapshot is valid but doesn't match the manifest: SHA-256 is {}, expected {}",
-            found.sha256, told.sha256
+            found.sha256, snapshot_manifest.sha256
         )))
     }
 }

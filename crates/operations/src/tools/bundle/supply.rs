@@ -98,10 +98,10 @@ impl BundleSupply {
 }
 
 async fn run_limited(
-    work: Vec<impl Future<Output = Result<(), StepFailure>>>,
+    transfers: Vec<impl Future<Output = Result<(), StepFailure>>>,
     at_once: usize,
 ) -> Result<(), StepFailure> {
-    stream::iter(work)
+    stream::iter(transfers)
         .buffer_unordered(at_once)
         .try_collect()
         .await

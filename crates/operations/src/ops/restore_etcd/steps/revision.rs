@@ -36,13 +36,13 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let etcd = restore.etcd().await?;
-    let told = std::sync::Mutex::new(Instant::now());
+    let last_report = std::sync::Mutex::new(Instant::now());
     let progress = |done: u64, total: u64| {
-        let mut told = told
+        let mut last_report = last_report
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner);
-        if told.elapsed() > PAUSE {
-            *told = Instant::now();
+        if last_report.elapsed() > PAUSE {
+            *last_report = Instant::now();
             restore.cx.emit(RunEvent::Progress {
                 step: Some("revision".to_owned()),
                 text: format!("{done} of {total} writes"),

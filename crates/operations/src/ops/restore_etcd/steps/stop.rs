@@ -76,8 +76,8 @@ async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
         .map(|(host, _)| host)
         .collect();
     let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
-    let told = format!("etcd started again on: {}", names.join(", "));
+    let warning = format!("etcd started again on: {}", names.join(", "));
     restore.parts_on(old, "start").await?;
     restore.run_part_everywhere("control-plane").await?;
-    Ok(told)
+    Ok(warning)
 }

@@ -17,8 +17,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let told = restore.verified.get();
-    Ok(told.cloned().map_or(StepCheck::Needed, StepCheck::Done))
+    let proof = restore.verified.get();
+    Ok(proof.cloned().map_or(StepCheck::Needed, StepCheck::Done))
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {

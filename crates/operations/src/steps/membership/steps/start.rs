@@ -8,7 +8,7 @@ use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::{EtcdMember, MemberHealth};
 use std::time::Duration;
 
-/// How long a member may take from its start until it has told its name: an election may come in between, and for a static pod
+/// How long a member may take from its start until it has published its name: an election may come in between, and for a static pod
 /// its image is fetched first.
 const START: Duration = Duration::from_secs(90);
 const START_POD: Duration = Duration::from_secs(600);
@@ -32,7 +32,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .undo(undo)
 }
 
-/// Done: the new member has told its name and answers.
+/// Done: the new member has published its name and answers.
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(new) = member_change.new_member().await? else {
         return Ok(StepCheck::Blocked(StepFailure::new(

@@ -5,7 +5,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::steps::drain;
 use crate::steps::remove::RemoveContext;
 
-/// Pods that a silent kubelet was told to end count as gone, and again as there once it speaks: its host may just restart.
+/// Pods that a silent kubelet was asked to end count as gone, and again as there once it speaks: its host may just restart.
 const FLAPS: usize = 5;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
