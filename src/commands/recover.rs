@@ -6,6 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
+use crate::journal::RunMeta;
 use crate::operations::OperationRequest;
 use crate::operations::engine::RunMode;
 use crate::operations::ops::recover_etcd::RecoverOptions;
@@ -15,6 +16,7 @@ use crate::operations::ops::restore_etcd::{RestoreEtcdOptions, RestoreOverrides}
 use crate::operations::ops::start_etcd::ColdstartOptions;
 use crate::operations::steps::members::MemberChange;
 use clap::Args;
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
@@ -66,8 +68,40 @@ pub(crate) struct RecoverClusterArgs {
     operation: OperationArgs,
 }
 
+/// The key of [`RecordedRecovery`] among the options of a run.
+const RECORD_KEY: &str = "recover";
+
+/// What `resume` needs to go on after the part that was interrupted.
+#[derive(Serialize, Deserialize)]
+struct RecordedRecovery {
+    fenced: Vec<String>,
+    programs: Option<PathBuf>,
+}
+
+/// After `resume` has finished this run: the rest of the recovery that it is a part of. Returns 0 for any other run.
+pub(super) fn continue_after(
+    meta: &RunMeta,
+    operation: OperationArgs,
+    yes: bool,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let Ok(RecordedRecovery { fenced, programs }) =
+        serde_json::from_value(meta.options[RECORD_KEY].clone())
+    else {
+        return Ok(0);
+    };
+    let args = RecoverClusterArgs {
+        plan: false,
+        yes,
+        fenced,
+        from: None,
+        programs,
+        operation,
+    };
+    run_actions(&args, true, context)
+}
+
 pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let mut done = Vec::new();
     // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
     if args.from.is_some() {
         let action = RecoveryAction::FromSurvivor(args.from.clone());
@@ -75,8 +109,17 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
         if code != 0 || args.plan {
             return Ok(code);
         }
-        done.push(action);
     }
+    run_actions(args, args.from.is_some(), context)
+}
+
+/// `has_begun`: an earlier part of this recovery is done.
+fn run_actions(
+    args: &RecoverClusterArgs,
+    has_begun: bool,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let mut done = Vec::new();
     loop {
         let site = args.operation.site(context)?;
         let plan = block_on(context, async {
@@ -96,7 +139,7 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
             action,
             RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
         );
-        if done.contains(action) || replaces_data && !done.is_empty() {
+        if done.contains(action) || replaces_data && (has_begun || !done.is_empty()) {
             return Err(CliFailure::new(
                 ExitKind::Failed,
                 "the cluster is still failing, or has failed again, after the last recovery operation",
@@ -139,6 +182,10 @@ fn carry_out(
         .variable("PATH")
         .map_or_else(Vec::new, |path| std::env::split_paths(path).collect());
     let fenced = args.fenced.clone();
+    let whole = serde_json::json!(RecordedRecovery {
+        fenced: fenced.clone(),
+        programs: programs.clone()
+    });
     let request: OperationRequest = match action.clone() {
         RecoveryAction::Coldstart => ColdstartOptions {}.into(),
         RecoveryAction::FromSurvivor(from) => RecoverOptions {
@@ -175,5 +222,6 @@ fn carry_out(
         yes: args.yes,
     };
     let site = args.operation.site(context)?;
-    args.operation.execute(request, mode, &site, context)
+    args.operation
+        .execute_part(&request, mode, Some((RECORD_KEY, whole)), &site, context)
 }

@@ -72,7 +72,13 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     mode.yes |= args.yes;
     let observer = Some(run_record::observer(&meta, context)?);
     let (run, _) = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
-    run_request(&request, mode, &site, run, context)
+    match run_request(&request, mode, &site, run, context)? {
+        0 => {
+            operation.steps.clone_from(&meta.steps);
+            super::recover::continue_after(&meta, operation, mode.yes, context)
+        }
+        code => Ok(code),
+    }
 }
 
 /// The run that is meant when none is named. None: nothing is unfinished.

@@ -143,12 +143,13 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
         wanted.push(key);
         lose(&lab, "node2");
         kills += usize::from(lab.kill_at(&yes, moment));
-        let (again, code) = match n % 2 {
-            0 => (lab.kopsrun(&yes), 2),
-            _ => (lab.kopsrun(&["resume", "last", "--yes"]), 0),
+        let again = match n % 2 {
+            0 => lab.kopsrun(&yes),
+            _ => lab.kopsrun(&["resume", "last", "--yes"]),
         };
         println!("{when}: then {:?}", again.took);
-        assert_eq!(again.code, code, "{when}: {again}");
+        // A host is still missing, so neither may say that all is done.
+        assert_eq!(again.code, 2, "{when}: {again}");
         is_recovered(&lab, &wanted, &when);
     }
     assert!(
