@@ -4,7 +4,7 @@
 # Prepare all new machines at once. The cluster notices nothing.
 #   tag bundle         install packages from `kube_bundle`, if there is one
 #   tag prepare        install packages, kernel modules, sysctls, users and directories, as on a healthy node
-#   tag tools          install commands that pods may need, such as mount.nfs; a failure is only a warning
+#   tag tools          beside what follows: install commands that pods may need, such as mount.nfs; a failure is only a warning
 #   kopsrun            copy programs and settings from that node; certificates are made as in certificates.yml
 #   tag runtime        enable and restart the container runtime
 #   kopsrun            copy the images that the machine can't pull

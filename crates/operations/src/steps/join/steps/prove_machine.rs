@@ -72,7 +72,9 @@ impl JoinContext {
             Some(unit) if why.message.contains("runtime") => {
                 add_log(failure, new_node, unit, is_about_cri).await
             }
-            _ => failure.hint("correct that on the machine, then run this command again"),
+            _ => failure
+.hint(format!("the kubelet's flags and settings are copied from {} in each run: if the fault is in them, correct it there", self.peer.remote.name))
+.hint(format!("correct anything else on {host}")),
         })
     }
 }
