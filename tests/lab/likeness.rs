@@ -252,9 +252,12 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
 #[ignore = "make test-full"]
 fn worker_replacement_is_finished_from_another_controller() {
     let mut cluster = start_cluster("like-colleague", "kubespray", &SMALL);
-    cluster.kubectl(&["label", "node", "node4", "rack=seven"]);
+    cluster.kubectl(&["label", "node", "node4", "rack=six"]);
     cluster.0.start_newer_machine("node4");
     let lab = &cluster.0;
+    assert!(lab.kill_at(&REPLACE, ("step_started", "prepare-machine", 0)));
+    // As long as the old node exists, its live labels count.
+    cluster.kubectl(&["label", "node", "node4", "--overwrite", "rack=seven"]);
     lab.kill_after(&REPLACE, "delete-node");
     let killed = lab.runs().pop().expect("a run");
     let changes = Vec::from_iter(
@@ -307,9 +310,25 @@ fn worker_replacement_is_finished_from_another_controller() {
     cluster.kubectl(&["label", "node", "node4", "--overwrite", "rack=eight"]);
     std::fs::remove_dir_all(lab.state()).expect("removed");
     std::fs::rename(&aside, lab.state()).expect("moved");
-    lab.kopsrun(&["resume", "--yes"])
-        .says(5, &["node4 is healthy"]);
+    let assert_overtaken = |run: &std::path::Path| {
+        let id = run
+            .file_name()
+            .and_then(|name| name.to_str())
+            .expect("an id");
+        lab.kopsrun(&["resume", id, "--yes"])
+            .says(5, &["another run has replaced, added or removed node4"]);
+    };
+    assert_overtaken(&killed);
     assert_eq!(rack(), "eight");
+
+    lab.kill_after(
+        &["replace-node", "node4", "--in-place", "--yes"],
+        "delete-node",
+    );
+    let killed = lab.runs().pop().expect("a run");
+    lab.succeed(&["remove-node", "node4", "--yes"]);
+    assert_eq!(keys("/kopsrun/intents").trim(), "");
+    assert_overtaken(&killed);
 }
 
 #[test]

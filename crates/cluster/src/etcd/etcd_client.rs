@@ -398,13 +398,18 @@ impl EtcdCluster {
         .map(drop)
     }
 
-    /// Deletes a key, if it exists.
+    /// Deletes all keys that begin with `prefix`.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
-    pub async fn delete(&self, key: &str) -> Result<(), EtcdError> {
+    pub async fn delete_prefix(&self, prefix: &str) -> Result<(), EtcdError> {
         self.call_any_member("delete a key", CALL, |mut client| async move {
-            client.delete(key, None).await
+            client
+                .delete(
+                    prefix,
+                    Some(etcd_client::DeleteOptions::new().with_prefix()),
+                )
+                .await
         })
         .await
         .map(drop)

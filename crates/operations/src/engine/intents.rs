@@ -47,7 +47,7 @@ struct SharedIntent<T> {
     intent: T,
 }
 
-/// The etcd that keeps the intents, and the keys that this run has read or written.
+/// The etcd that keeps the intents, and the keys (or their prefixes) that go when this run is done.
 #[derive(Default)]
 pub(super) struct IntentStore {
     pub(super) etcd: Option<Arc<EtcdCluster>>,
@@ -126,7 +126,7 @@ impl RunContext {
     /// The same for an intent about a node, whichever controller has written it. `node_of` says which node an intent is about.
     ///
     /// # Errors
-    /// As [`Self::find_intent`], or etcd doesn't answer.
+    /// As [`Self::find_intent`], or etcd doesn't answer, or this run is resumed after another one has overtaken it.
     pub(crate) async fn find_node_intent<T: DeserializeOwned>(
         &self,
         (file, node): (&str, &str),
@@ -151,10 +151,7 @@ impl RunContext {
                     if is_new {
                         self.inform(
                             None,
-                            format!(
-                                "continuing the unfinished work on {node} of {}",
-                                shared.holder
-                            ),
+                            format!("found unfinished work on {node}: {}", shared.holder),
                         );
                     }
                     true
@@ -168,12 +165,22 @@ impl RunContext {
         let is_finished = |run: &RunSummary| {
             store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists()
         };
-        let is_over = Cell::new(false);
+        let (is_over, is_own) = (Cell::new(false), Cell::new(false));
         let found = self.find_intent(&NODE_JOINS, file, |run, intent| {
             is_over.set(is_finished(run));
+            is_own.set(run.meta.id == self.run.id());
             node_of(intent) == node
         })?;
+        if found.is_some() && is_over.get() && is_own.get() {
+            return Err(StepFailure::new(format!("another run has replaced, added or removed {node} since this one stopped; nothing was changed"))
+                .hint("see how the cluster is now: kopsrun status"));
+        }
         Ok(found.filter(|_| !is_over.get()))
+    }
+
+    /// When this run is done, nothing that an earlier one intended for the node counts any more.
+    pub(crate) async fn supersede_intents(&self, node: &str) {
+        self.intents.lock().await.keys.insert(intent_key("", node));
     }
 
     /// # Errors
@@ -181,8 +188,6 @@ impl RunContext {
     pub(crate) async fn write_intents(&self, intents: &[PlanIntent]) -> Result<(), OperationStop> {
         let mut store = self.intents.lock().await;
         for intent in intents {
-            self.run
-                .write_file(intent.file, format!("{:#}", intent.content).as_bytes())?;
             if let (Some(node), Some(etcd)) = (&intent.node, &store.etcd) {
                 let shared = SharedIntent {
                     holder: LockHolder::from_run(self.run.meta()),
@@ -196,6 +201,9 @@ impl RunContext {
                 store.keys.insert(key);
                 self.run.write_file(SHARED, b"")?;
             }
+            // After the key: a file without its key would look like work that somebody has finished.
+            self.run
+                .write_file(intent.file, format!("{:#}", intent.content).as_bytes())?;
         }
         Ok(())
     }
@@ -206,13 +214,16 @@ impl RunContext {
         reconnect: impl AsyncFn() -> Result<EtcdCluster, StepFailure>,
     ) {
         let store = std::mem::take(&mut *self.intents.lock().await);
+        // Killed before its last line, this run is not one that others have overtaken.
+        std::fs::remove_file(self.run.dir().join(SHARED)).ok();
         for key in &store.keys {
             if let Some(etcd) = &store.etcd
-                && etcd.delete(key).await.is_err()
+                && etcd.delete_prefix(key).await.is_err()
                 && let Err(why) =
-                    async { Ok::<_, StepFailure>(reconnect().await?.delete(key).await?) }.await
+                    async { Ok::<_, StepFailure>(reconnect().await?.delete_prefix(key).await?) }
+                        .await
             {
-                self.warn(None, format!("delete the etcd key {key} with etcdctl, or other controllers take this work for unfinished: {why}"));
+                self.warn(None, format!("other controllers may take this work for unfinished ({why}); to end that: etcdctl del --prefix {key}"));
             }
         }
     }

@@ -48,6 +48,9 @@ impl Operation for AddOptions {
         let Some(host) = self.nodes.iter().find(|host| is_member(&cx.site, host)) else {
             let kube = node::open(&cx.site).await?;
             lock_cluster(cx).await?;
+            for host in &self.nodes {
+                cx.supersede_intents(host).await;
+            }
             let node = self
                 .observe_nodes(cx, &kube, &kube.nodes().await?, false)
                 .await?;

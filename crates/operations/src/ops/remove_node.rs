@@ -30,6 +30,9 @@ impl Operation for RemoveOptions {
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let kube = node::open(&cx.site).await?;
         lock_cluster(cx).await?;
+        if self.goal == RemoveGoal::Remove {
+            cx.supersede_intents(&self.node).await;
+        }
         let (part, node) = build_steps(cx, self, &kube).await?;
         Ok(RemoveFindings { kube, node, part })
     }

@@ -38,7 +38,17 @@ pub(crate) async fn state_before_replacement(
     let earlier = cx
         .find_node_intent((BEFORE, node), |before: &ReplacedNode| &before.node)
         .await?;
-    Ok(earlier.unwrap_or_else(|| ReplacedNode {
+    let counts = match (&earlier, now) {
+        // The old node is still there, and its labels may have changed since.
+        (Some(earlier), Some(now)) if now.metadata.uid.as_ref() == Some(&earlier.uid) => false,
+        // A successor whose machine is gone in its turn is the next one to be replaced.
+        (Some(_), Some(now)) => match cx.site.host(node).await {
+            Ok(machine) => node::runs_on_machine(now, &machine).await?,
+            Err(_) => false,
+        },
+        _ => true,
+    };
+    Ok(earlier.filter(|_| counts).unwrap_or_else(|| ReplacedNode {
         node: node.to_owned(),
         uid: now
             .and_then(|node| node.metadata.uid.clone())
