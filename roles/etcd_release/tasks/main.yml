@@ -70,7 +70,7 @@
     tools: "{{ etcd_release_tools }}"
   tags: install
 
-# This task does not wait: kopsrun watches the member. systemd refuses a unit that has failed too often, until it is reset.
+# This task does not wait. kopsrun watches the member. systemd refuses a unit that has failed too often, until it is reset.
 - name: Restart etcd
   shell:
     cmd: |
