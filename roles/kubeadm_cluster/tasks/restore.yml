@@ -8,6 +8,8 @@
       set -e
       umask 077
       cd "$staging"
+      # The data directory may have been there before, as a mounted disk.
+      chmod 700 ..
       tool=$found/etcdutl
       [ -x "$tool" ] || tool=$found/etcdctl
       set -- {{ cluster_restore_arguments | map('quote') | join(' ') }}

@@ -104,7 +104,10 @@ impl EtcdPrograms {
             .strip_prefix(UNPACKED_PROGRAMS)
             .is_some_and(|name| !name.contains('/'))
         {
-            remote.remove(dir).await?;
+            // The image may still be mounted below it.
+            remote
+                .command(&["rm", "-rf", "--one-file-system", dir])
+                .await?;
         }
         downloaded?;
         let output = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
