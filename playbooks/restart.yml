@@ -2,7 +2,7 @@
 # kopsrun does the following after it has changed a file that a part of Kubernetes reads: a certificate, a kubeconfig, a flag. One host at a time.
 #
 #   tag restart  restart the parts that are services
-#   kopsrun      end those that are static pods, so that the kubelet starts them again; wait until each has a new process
+#   kopsrun      end those that are static pods, so that the kubelet starts them again
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
 # To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/step-files.md).
