@@ -13,7 +13,6 @@ use kopsrun_safe_types::foreign::JoinName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -97,7 +96,7 @@ impl RunContext {
         Ok(runs)
     }
 
-    /// The newest intent that `is_meant`, unless its run is done: what a finished run intended is no longer anybody's plan.
+    /// The newest intent that `is_meant`, with its run, unless that is done: what a finished run intended is no longer anybody's plan.
     ///
     /// # Errors
     /// The records can't be listed, or the intent of a newer run that isn't done can't be read.
@@ -105,14 +104,14 @@ impl RunContext {
         &self,
         commands: &[&str],
         file: &str,
-        is_meant: impl Fn(&RunSummary, &T) -> bool,
-    ) -> Result<Option<T>, StepFailure> {
+        is_meant: impl Fn(&T) -> bool,
+    ) -> Result<Option<(RunSummary, T)>, StepFailure> {
         for run in self.list_tries(commands, Timestamp::UNIX_EPOCH)? {
             let is_over =
                 run.meta.id != self.run.id() && run.state == RunState::Ended(RunEnd::Done);
             match read_intent(&self.site, &run.meta.id, file) {
-                Ok(Some(intent)) if is_meant(&run, &intent) => {
-                    return Ok((!is_over).then_some(intent));
+                Ok(Some(intent)) if is_meant(&intent) => {
+                    return Ok((!is_over).then_some((run, intent)));
                 }
                 Ok(_) => {}
                 // It may have finished the work of all runs before it.
@@ -161,21 +160,19 @@ impl RunContext {
                 return Ok(Some(shared.intent));
             }
         }
-        // etcd had it and has it no more: somebody has finished the work.
-        let is_finished = |run: &RunSummary| {
-            store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists()
+        let Some((run, intent)) =
+            self.find_intent(&NODE_JOINS, file, |intent| node_of(intent) == node)?
+        else {
+            return Ok(None);
         };
-        let (is_over, is_own) = (Cell::new(false), Cell::new(false));
-        let found = self.find_intent(&NODE_JOINS, file, |run, intent| {
-            is_over.set(is_finished(run));
-            is_own.set(run.meta.id == self.run.id());
-            node_of(intent) == node
-        })?;
-        if found.is_some() && is_over.get() && is_own.get() {
+        // etcd had it and has it no more: somebody has finished the work.
+        let is_over =
+            store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists();
+        if is_over && run.meta.id == self.run.id() {
             return Err(StepFailure::new(format!("another run has replaced, added or removed {node} since this one stopped; nothing was changed"))
                 .hint("see how the cluster is now: kopsrun status"));
         }
-        Ok(found.filter(|_| !is_over.get()))
+        Ok((!is_over).then_some(intent))
     }
 
     /// When this run is done, nothing that an earlier one intended for the node counts any more.

@@ -122,7 +122,7 @@ pub(crate) fn addresses(site: &ClusterSite, node: &str) -> BTreeSet<String> {
     };
     match values_of(ADDRESSES) {
         none if none.is_empty() => values_of(&["ansible_host"]),
-        values_of => values_of,
+        addresses => addresses,
     }
 }
 

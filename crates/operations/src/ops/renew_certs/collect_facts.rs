@@ -218,8 +218,9 @@ pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> Result<RenewInt
         is_best_effort: false,
         ..options.clone()
     };
-    let earlier = cx.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_, _| true)?;
+    let earlier = cx.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_| true)?;
     let earlier = earlier
+        .map(|(_, intent)| intent)
         .filter(|intent| intent.options == options && now.duration_since(intent.begin) < STALE);
     let begin = now - super::facts::SKEW;
     Ok(earlier.unwrap_or(RenewIntent {
