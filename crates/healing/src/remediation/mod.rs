@@ -380,16 +380,8 @@ impl Remediator {
             return;
         };
         // Members are often called otherwise than their hosts.
-        let own = members::of_host(&self.site, &view, host).map(|seen| seen.member.id);
-        if own.is_none() || own != view.leader {
-            return;
-        }
-        let other = view
-            .members
-            .iter()
-            .find(|seen| seen.healthy() && !seen.member.learner && Some(seen.member.id) != own);
-        if let Some(other) = other
-            && let Err(error) = etcd.move_leader(other.member.id).await
+        if let Some(own) = members::of_host(&self.site, &view, host)
+            && let Err(error) = members::move_leader_away(&etcd, &view, own.member.id).await
         {
             tracing::warn!("cannot move etcd leadership away from {host}: {error}");
         }

@@ -16,6 +16,7 @@ pub(crate) mod order;
 pub(crate) mod probe_pod;
 pub(crate) mod provisioner;
 pub mod readiness;
+pub(crate) mod reconfigure;
 pub mod remove;
 pub mod rolling;
 pub mod route;

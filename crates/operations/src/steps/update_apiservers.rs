@@ -7,7 +7,7 @@ use crate::engine::{groups, host_files};
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::urls;
-use crate::steps::supervise;
+use crate::steps::reconfigure::{GateRule, Reconfigure};
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
@@ -22,6 +22,7 @@ const EVENTS: &str = "/events#";
 const SERVES: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
+#[derive(Clone)]
 pub(crate) struct UpdateApiServers {
     pub(crate) cx: RunContext,
     pub(crate) etcd: Arc<EtcdCluster>,
@@ -192,31 +193,43 @@ impl UpdateApiServers {
             else {
                 continue;
             };
-            let [mode, owner, group] = &content.rights();
-            remote
-                .write(&path, text.as_bytes(), [mode, owner, group], false)
-                .await?;
-            supervise::restart(&self.cx, &remote, &[server]).await?;
-            self.wait_for_restart(&remote, &members).await?;
-            api::wait_for_apiserver(&self.cx.site, &host, SERVES, self.cx.wait()).await?;
+            let reconfigure = Reconfigure {
+                cx: &self.cx,
+                host: &host,
+                restarts: vec![ComponentKind::ApiServer],
+                gate: GateRule::Repair,
+                limit: SERVES,
+                wait: self.cx.wait(),
+            };
+            let change = async {
+                let [mode, owner, group] = &content.rights();
+                remote
+                    .write(&path, text.as_bytes(), [mode, owner, group], false)
+                    .await?;
+                Ok(vec![server])
+            };
+            reconfigure.run(change).await?;
+            self.verify_server(&remote, &members).await?;
         }
         Ok(())
     }
 
-    /// Until then the old one answers that it is ready.
-    async fn wait_for_restart(
+    /// It has the new list and is ready, also if it wasn't before.
+    async fn verify_server(
         &self,
         remote: &RemoteHost,
         members: &EtcdServers,
     ) -> Result<(), StepFailure> {
         let look = async || {
             let running = list_arguments(&read_machine(remote).await?);
-            let new = !running.trim().is_empty() && !is_behind(&running, members);
-            Ok(new.then_some(()).ok_or_else(String::new))
+            if running.trim().is_empty() || is_behind(&running, members) {
+                return Ok(Err("it doesn't run with the new --etcd-servers".to_owned()));
+            }
+            Ok(api::readiness(&self.cx.site, &remote.name).await)
         };
-        let late = |_| {
+        let late = |why| {
             StepFailure::new(format!(
-                "the API server on {} didn't start with the new --etcd-servers within {} s",
+                "the API server on {} isn't back after {} s: {why}",
                 remote.name,
                 SERVES.as_secs()
             ))

@@ -67,13 +67,6 @@ impl SystemChange {
         let host = &target.host;
         let (packages, _) = &self.hosts[host];
         let is_member = crate::engine::groups::is_member(&rollout.cx.site, host);
-        if is_member {
-            let (etcd, _) = status::open(&rollout.cx.site).await?;
-            let view = etcd.cluster_view().await?;
-            if let Some(own) = members::of_host(&rollout.cx.site, &view, host) {
-                members::move_leader_away(&etcd, &view, own.member.id).await?;
-            }
-        }
         let updates = packages.state("updates").await?.updates;
         self.record(&rollout.cx.run, host, |done| {
             done.updates.retain(|update| !updates.contains(update));

@@ -8,7 +8,8 @@ use crate::facts::machine::{list_named_files, read_machine};
 use crate::steps::supervise;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::{ComponentState, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_journal::EventSink;
 use std::time::Duration;
 
 /// Times of files and processes are known to about a second.
@@ -68,12 +69,34 @@ fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &[(&str, i64)]) -
         .any(|(path, changed)| reads(path) && started <= changed.saturating_add(BLUR))
 }
 
-/// Have them start again, and with them what should run and doesn't. Returns without waiting until they serve.
-pub(super) async fn restart(
+/// The control-plane components that read one of these files.
+pub(super) fn list_readers(machine: &MachineModel, paths: &[&str]) -> Vec<ComponentKind> {
+    let reads_any = |one: &&ComponentState| paths.iter().any(|path| reads_file(one, path));
+    let kinds = machine
+        .components
+        .iter()
+        .filter(reads_any)
+        .map(|one| one.kind);
+    kinds
+        .filter(|kind| ComponentKind::CONTROL_PLANE.contains(kind))
+        .collect()
+}
+
+/// Returns the components to restart, as soon as a restart can be told from the files' times. Starts what should run and doesn't.
+pub(super) async fn prepare_restart(
     cx: &RunContext,
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<(), StepFailure> {
+) -> Result<Vec<ComponentState>, StepFailure> {
+    let stale = find_stale_processes(remote, &read_machine(remote).await?, paths).await?;
+    if stale.is_empty() {
+        return Ok(stale);
+    }
+    let names = Vec::from_iter(stale.iter().map(|one| one.kind.program()));
+    cx.inform(
+        Some(&remote.name),
+        format!("restarting {}", names.join(", ")),
+    );
     // A process that starts now would look older than the files.
     let pause = Duration::from_secs(BLUR.unsigned_abs() + 2);
     cx.wait()
@@ -82,8 +105,8 @@ pub(super) async fn restart(
         .pause(pause, "")
         .await?;
     let stale = find_stale_processes(remote, &read_machine(remote).await?, paths).await?;
-    supervise::restart(cx, remote, &stale).await?;
-    supervise::start_units(remote).await
+    supervise::start_units(remote).await?;
+    Ok(stale)
 }
 
 #[cfg(test)]

@@ -180,7 +180,10 @@ pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, Ste
 }
 
 /// Before a member stops for a while: a leader that hands over costs no election.
-pub(crate) async fn move_leader_away(
+///
+/// # Errors
+/// etcd refuses the transfer, or doesn't answer.
+pub async fn move_leader_away(
     etcd: &EtcdCluster,
     view: &ClusterView,
     id: u64,

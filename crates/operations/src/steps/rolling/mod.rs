@@ -1,4 +1,5 @@
-//! A change of all nodes, a few at a time, while what runs on them goes on: the driver of `upgrade` and `patch`.
+//! A change of all nodes, a few at a time, while what runs on them goes on: for `upgrade` and `patch`.
+//! Each node is drained, and then takes the course of [`Reconfigure`].
 
 mod preflight;
 pub(crate) mod steps;
@@ -8,13 +9,15 @@ pub(crate) use survey_pods::{AT_ONCE, survey_pods};
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
-use crate::engine::{RunContext, StepFailure, WaitControl};
+use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::node;
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::steps::probe_pod::PodProbe;
+use crate::steps::reconfigure::{GateRule, Reconfigure};
 use crate::steps::{drain, maintenance_cordon, readiness};
 use futures::future::LocalBoxFuture;
 use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_health::window::WeeklyHours;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -88,7 +91,7 @@ pub(crate) trait NodeChange: Send + Sync {
     /// The machine goes out of service, or is back.
     fn note_service(
         &self,
-        _work: &RollingContext,
+        _rollout: &RollingContext,
         _host: &str,
         _serves: bool,
     ) -> Result<(), StepFailure> {
@@ -124,6 +127,23 @@ impl RollingContext {
             site: &self.cx.site,
             kube: &self.kube,
             wait,
+        }
+    }
+
+    /// What was begun is brought to its end, also when the operator stops the run.
+    fn reconfigure<'a>(&'a self, target: &'a RollingTarget) -> Reconfigure<'a> {
+        let is_member = groups::is_member(&self.cx.site, &target.host);
+        let restarts = [
+            is_member.then_some(ComponentKind::Etcd),
+            target.plane.then_some(ComponentKind::ApiServer),
+        ];
+        Reconfigure {
+            cx: &self.cx,
+            host: &target.host,
+            restarts: restarts.into_iter().flatten().collect(),
+            gate: GateRule::KeepServing,
+            limit: self.options.ready_timeout.0,
+            wait: self.cx.wait().uninterruptible(),
         }
     }
 

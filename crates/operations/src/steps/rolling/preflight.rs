@@ -4,15 +4,11 @@
 use super::{RollingContext, RollingTarget, budget_nodes};
 use crate::engine::StepFailure;
 use crate::engine::groups;
-use crate::engine::groups::GROUP;
 use crate::facts::concurrent_maintenance;
-use crate::facts::etcd::status;
-use crate::facts::node::{self, api};
+use crate::facts::node;
 use crate::steps::drain::takes_pods;
-use crate::steps::members;
 use crate::steps::{maintenance_cordon, readiness};
 use jiff::Timestamp;
-use kopsrun_cluster::etcd::quorum::VoterCount;
 use kopsrun_cluster::kube::{Node, taints};
 use std::time::Duration;
 
@@ -115,10 +111,11 @@ impl RollingContext {
         // kured may have begun since the plan was made.
         let others = concurrent_maintenance::find_maintenance(&self.kube, &[]).await?;
         concurrent_maintenance::refuse(&others, self.options.despite_others)?;
-        if let Some(server) = wave.iter().find(|target| {
-            target.plane || crate::engine::groups::is_member(&self.cx.site, &target.host)
-        }) {
-            let why = self.burden_of_plane(server).await?;
+        if let Some(server) = wave
+            .iter()
+            .find(|target| target.plane || groups::is_member(&self.cx.site, &target.host))
+        {
+            let why = self.reconfigure(server).find_obstacle().await?;
             if why.is_some() || server.plane || !server.is_node {
                 return Ok(why);
             }
@@ -139,65 +136,5 @@ impl RollingContext {
             "the limit of unavailable nodes is reached; already unavailable: {}",
             out.join(", ")
         )))
-    }
-
-    /// Another API server has to serve, and etcd has to bear the loss of a member.
-    async fn burden_of_plane(&self, target: &RollingTarget) -> Result<Option<String>, StepFailure> {
-        let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
-        let others = || {
-            control_plane_hosts
-                .iter()
-                .filter(|host| **host != target.host)
-        };
-        let mut serves = others().next().is_none();
-        for host in others() {
-            serves = serves || api::answers(&self.cx.site, host).await;
-        }
-        if !serves {
-            return Ok(Some("no other API server is ready".to_owned()));
-        }
-        if (self.cx.site.inventory.group_hosts(GROUP)).is_none_or(|members| members.is_empty()) {
-            return Ok(None);
-        }
-        let (etcd, _) = status::open(&self.cx.site).await?;
-        let view = etcd.cluster_view().await?;
-        let own = members::of_host(&self.cx.site, &view, &target.host);
-        // One that is broken already takes nothing away.
-        Ok(if own.is_some_and(|member| !member.healthy()) {
-            None
-        } else {
-            no_loss(view.voters())
-        })
-    }
-}
-
-/// Why no member may stop for a while now. A single one has nobody to lose.
-fn no_loss(voters: VoterCount) -> Option<String> {
-    (voters.total > 1 && voters.tolerance() < 1).then(|| {
-        format!(
-            "etcd would lose its quorum if a member stopped: {} of {} voters are healthy",
-            voters.healthy, voters.total
-        )
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// k0sctl goes from controller to controller when their API servers answer, and doesn't look at etcd.
-    #[test]
-    fn k0sctl_upgrades_a_controller_while_etcd_bears_no_loss() {
-        let bears = |total, healthy| {
-            let learners = 0;
-            let voters = VoterCount {
-                total,
-                healthy,
-                learners,
-            };
-            no_loss(voters).is_none()
-        };
-        assert!(bears(3, 3) && bears(5, 4) && bears(1, 1));
-        assert!(!bears(3, 2) && !bears(2, 2) && !bears(5, 3));
     }
 }

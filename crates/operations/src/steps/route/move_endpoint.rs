@@ -15,7 +15,7 @@ use crate::facts::api_route::{
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self, api};
 use crate::facts::urls::{host_and_port, url_host};
-use crate::steps::supervise;
+use crate::steps::reconfigure::{GateRule, Reconfigure};
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use serde_json::json;
@@ -267,17 +267,57 @@ impl EndpointMove {
             ))
             .hint("open that port for the node in the firewall"));
         }
-        let old: Vec<String> = self
-            .change
-            .old
-            .iter()
-            .map(|host| url_host(host).replace('[', r"\[").replace('.', r"\."))
-            .collect();
+        // None of the readers is etcd or an API server, so there is nothing to wait for at the gate.
+        let reconfigure = Reconfigure {
+            cx: &self.cx,
+            host: &remote.name,
+            restarts: Vec::new(),
+            gate: GateRule::Repair,
+            limit: HEARTBEAT.1,
+            wait: self.cx.wait(),
+        };
+        let mut has_kubelet = false;
+        let change = async {
+            let readers = self.rewrite_kubeconfigs(route).await?;
+            has_kubelet = readers.iter().any(|one| one.kind == ComponentKind::Kubelet);
+            Ok(readers)
+        };
+        reconfigure.run(change).await?;
+        remote.remove(CHANGED_KUBECONFIGS).await?;
+        if let Some(node) = node.filter(|_| has_kubelet) {
+            let before = self.kube.heartbeat(node).await?;
+            let look = async || {
+                Ok((self.kube.heartbeat(node).await? != before)
+                    .then_some(())
+                    .ok_or(String::new()))
+            };
+            let late = |_| {
+                StepFailure::new(format!(
+                    "the kubelet on {node} sends no heartbeat after the switch to the API server at {new}"
+                ))
+                .hint("check the log on the node: journalctl -u kubelet")
+            };
+            self.cx
+                .wait()
+                .until(&format!("a heartbeat of {node}"), HEARTBEAT, look, late)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the components that read a file which this run or an earlier one has changed.
+    async fn rewrite_kubeconfigs(
+        &self,
+        route: &NodeRoute,
+    ) -> Result<Vec<ComponentState>, StepFailure> {
+        let remote = &route.remote;
+        let escape = |host: &String| url_host(host).replace('[', r"\[").replace('.', r"\.");
+        let old = Vec::from_iter(self.change.old.iter().map(escape));
         let machine = read_machine(remote).await?;
         let variables = vars([
             ("route_kubeconfigs", json!(list_kubeconfigs(&machine))),
             ("route_old_servers", json!(old.join("|"))),
-            ("route_new_server", json!(url_host(new))),
+            ("route_new_server", json!(url_host(&self.change.new))),
             ("route_changed_list", json!(CHANGED_KUBECONFIGS)),
         ]);
         self.cx
@@ -301,27 +341,7 @@ impl EndpointMove {
             }
             _ => one.is_active && changed.lines().any(|path| reads_kubeconfig(one, path)),
         });
-        supervise::restart(&self.cx, remote, &readers).await?;
-        remote.remove(CHANGED_KUBECONFIGS).await?;
-        if let Some(node) = kubelet.and(node) {
-            let before = self.kube.heartbeat(node).await?;
-            let look = async || {
-                Ok((self.kube.heartbeat(node).await? != before)
-                    .then_some(())
-                    .ok_or(String::new()))
-            };
-            let late = |_| {
-                StepFailure::new(format!(
-                    "the kubelet on {node} sends no heartbeat after the switch to the API server at {new}"
-                ))
-                .hint("check the log on the node: journalctl -u kubelet")
-            };
-            self.cx
-                .wait()
-                .until(&format!("a heartbeat of {node}"), HEARTBEAT, look, late)
-                .await?;
-        }
-        Ok(())
+        Ok(readers)
     }
 }
 

@@ -8,12 +8,12 @@ use crate::ops::renew_certs::collect_facts::{certificate, replace_certificate};
 use crate::ops::renew_certs::facts::CertificateLocation;
 use crate::ops::renew_certs::processes;
 use crate::ops::renew_certs::renew_context::RenewContext;
-use crate::steps::credentials;
+use crate::steps::reconfigure::{GateRule, Reconfigure};
+use crate::steps::{credentials, supervise};
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_journal::EventSink;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::json;
 use std::sync::Arc;
@@ -57,10 +57,40 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
     }
     renewal.health.gate(&renewal.cx, false).await?;
     renewal.cx.check_cancelled()?;
-    for (place, new) in &new {
-        install(renewal, remote, place, new).await?;
+    let paths = renewal.paths(host);
+    // Without etcd no API server comes back, so none is waited for.
+    let mut restarts = Vec::new();
+    if !renewal.health.comes_later() {
+        restarts = processes::list_readers(&read_machine(remote).await?, &paths);
     }
-    renewal.restart_kubelet(host).await?;
+    let reconfigure = Reconfigure {
+        cx: &renewal.cx,
+        host,
+        restarts,
+        gate: GateRule::Repair,
+        limit: supervise::START_LIMIT,
+        wait: renewal.cx.wait(),
+    };
+    let change = async {
+        for (place, new) in &new {
+            install(renewal, remote, place, new).await?;
+        }
+        renewal.restart_kubelet(host).await?;
+        wait_for_etcd_ports(renewal, remote).await?;
+        processes::prepare_restart(&renewal.cx, remote, &paths).await
+    };
+    reconfigure.run(change).await?;
+    if !renewal.health.comes_later() {
+        renewal.wait_for_control_plane(host).await?;
+    }
+    renewal.health.gate(&renewal.cx, false).await.map(drop)
+}
+
+async fn wait_for_etcd_ports(
+    renewal: &RenewContext,
+    remote: &RemoteHost,
+) -> Result<(), StepFailure> {
+    let host = &remote.name;
     let look = || async { Ok(renewal.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
     let late = |url| {
         StepFailure::new(format!(
@@ -79,20 +109,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
             look,
             late,
         )
-        .await?;
-    let paths = renewal.paths(host);
-    let old = processes::find_stale_processes(remote, &read_machine(remote).await?, &paths).await?;
-    if !old.is_empty() {
-        let names: Vec<&str> = old.iter().map(|old| old.kind.program()).collect();
-        renewal
-            .cx
-            .inform(Some(host), format!("restarting {}", names.join(", ")));
-        processes::restart(&renewal.cx, remote, &paths).await?;
-    }
-    if !renewal.health.comes_later() {
-        renewal.wait_for_control_plane(host).await?;
-    }
-    renewal.health.gate(&renewal.cx, false).await.map(drop)
+        .await
 }
 
 /// One file: the old one is kept beside, the new one takes its place by a rename.

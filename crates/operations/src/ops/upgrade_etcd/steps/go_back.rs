@@ -17,8 +17,8 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 }
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    of.prepare_restart().await?;
-    restore(of).await?;
+    let change = async { restore(of).await.map(|()| Vec::new()) };
+    of.reconfigure().run(change).await?;
     Ok("the member runs its old version again".to_owned())
 }
 

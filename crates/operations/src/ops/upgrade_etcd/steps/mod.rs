@@ -12,9 +12,10 @@ use super::{EtcdUpgrade, UpgradedMember};
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::etcd::member_host::RestoreHost;
-use crate::steps::members;
+use crate::steps::reconfigure::{GateRule, Reconfigure};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,31 +67,17 @@ impl ReleaseStep {
         )
     }
 
-    /// Returns when the cluster can do without its member.
-    async fn prepare_restart(&self) -> Result<(), StepFailure> {
-        let (etcd, id) = (&self.etcd_upgrade.etcd, self.member().id);
-        let look = || async {
-            let view = etcd.cluster_view().await?;
-            let down = view
-                .members
-                .iter()
-                .find(|seen| seen.member.id != id && !seen.healthy())
-                .map(|seen| format!("etcd member {} is down", seen.member.label()));
-            Ok(down.or(view.alarms.first().cloned()).map_or(Ok(view), Err))
-        };
-        let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
-        let view = self
-            .etcd_upgrade
-            .cx
-            .wait()
-            .until(
-                "the other etcd members",
-                (PAUSE, Duration::from_secs(60)),
-                look,
-                late,
-            )
-            .await?;
-        members::move_leader_away(etcd, &view, id).await
+    /// The course for its member.
+    fn reconfigure(&self) -> Reconfigure<'_> {
+        let (cx, member) = (&self.etcd_upgrade.cx, self.member());
+        Reconfigure {
+            cx,
+            host: &member.host.remote.name,
+            restarts: vec![ComponentKind::Etcd],
+            gate: GateRule::AllMembersHealthy(member.id),
+            limit: self.etcd_upgrade.limit,
+            wait: cx.wait(),
+        }
     }
 
     /// `directory` is one below the kept directory.

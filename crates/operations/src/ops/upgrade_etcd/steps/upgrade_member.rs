@@ -36,27 +36,19 @@ async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
-    of.prepare_restart().await?;
-    // A run that goes on mustn't pass what stopped the one before it.
-    if of.running_version().await.is_some() {
-        verify::check_equal_data(of).await?;
-    }
-    let (host, version) = (&of.member().host, of.version);
-    of.run_tag(host, "save", &format!("before-{version}"))
-        .await?;
-    restart_with_release(of).await.inspect_err(|why| {
-        of.failure.get_or_init(|| why.message.clone());
-    })?;
-    if of.member().serves_api {
-        api::wait_for_apiserver(
-            &of.etcd_upgrade.cx.site,
-            &host.remote.name,
-            of.etcd_upgrade.limit,
-            of.etcd_upgrade.cx.wait(),
-        )
-        .await?;
-    }
-    Ok(())
+    let change = async {
+        // A run that goes on mustn't pass what stopped the one before it.
+        if of.running_version().await.is_some() {
+            verify::check_equal_data(of).await?;
+        }
+        let before = format!("before-{}", of.version);
+        of.run_tag(&of.member().host, "save", &before).await?;
+        restart_with_release(of).await.inspect_err(|why| {
+            of.failure.get_or_init(|| why.message.clone());
+        })?;
+        Ok(Vec::new())
+    };
+    of.reconfigure().run(change).await
 }
 
 async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {

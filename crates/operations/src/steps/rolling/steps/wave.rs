@@ -220,9 +220,13 @@ impl NodeWave {
             .await?;
             ready.heartbeat = rollout.kube.heartbeat(name).await?;
         }
-        self.lock_progress()
-            .insert(host.clone(), NodeProgress::Changed(String::new()));
-        rollout.change.apply(rollout, target).await?;
+        let change = async {
+            self.lock_progress()
+                .insert(host.clone(), NodeProgress::Changed(String::new()));
+            rollout.change.apply(rollout, target).await?;
+            Ok(Vec::new())
+        };
+        rollout.reconfigure(target).run(change).await?;
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
             rollout
@@ -267,9 +271,6 @@ impl NodeWave {
             rollout.cx.wait().uninterruptible(),
             rollout.options.ready_timeout.0,
         );
-        if target.plane {
-            api::wait_for_apiserver(&rollout.cx.site, &target.host, limit, wait).await?;
-        }
         if target.is_node {
             readiness::wait(&rollout.kube, &target.name, ready, limit, wait).await?;
         }
