@@ -155,18 +155,7 @@ impl OperationArgs {
         site: &ClusterSite,
         context: &CommandContext,
     ) -> Result<u8, CliFailure> {
-        self.execute_part(&request.into(), mode, None, site, context)
-    }
-
-    /// The same for one part of a command. `whole` goes into the record under its name, so that `resume` can do the other parts too.
-    pub(crate) fn execute_part(
-        &self,
-        request: &OperationRequest,
-        mode: RunMode,
-        whole: Option<(&str, serde_json::Value)>,
-        site: &ClusterSite,
-        context: &CommandContext,
-    ) -> Result<u8, CliFailure> {
+        let request = &request.into();
         let sources = context.sources(&self.hosts)?;
         let mut meta = RunMeta::new(
             request.command(),
@@ -176,9 +165,6 @@ impl OperationArgs {
         meta.user = run_record::user(context);
         meta.steps = playbook_path::find_directory(site)?;
         meta.options = request.to_record(mode);
-        if let Some((name, options)) = whole {
-            meta.options[name] = options;
-        }
         let observer = run_record::observer(&meta, context)?;
         let run = RecordedRun::create(&site.runs, meta, Some(observer))?;
         run_request(request, mode, site, run, context)

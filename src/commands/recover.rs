@@ -1,22 +1,11 @@
 //! `kopsrun recover`: one command for a cluster that is down. It runs the operations that fit, one after the other.
 
-use crate::cli::block_on;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::shared_args::OutputFormat;
-use crate::cli::slow_hosts;
-use crate::journal::RunMeta;
-use crate::operations::OperationRequest;
 use crate::operations::engine::RunMode;
-use crate::operations::ops::recover_etcd::RecoverOptions;
-use crate::operations::ops::recovery::{self, RecoveryAction, RecoveryPlan};
-use crate::operations::ops::replace_node::ReplaceOptions;
-use crate::operations::ops::restore_etcd::{RestoreEtcdOptions, RestoreOverrides};
-use crate::operations::ops::start_etcd::ColdstartOptions;
-use crate::operations::steps::members::MemberChange;
+use crate::operations::ops::recovery::RecoverOptions;
 use clap::Args;
-use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
@@ -68,160 +57,19 @@ pub(crate) struct RecoverClusterArgs {
     operation: OperationArgs,
 }
 
-/// The key of [`RecordedRecovery`] among the options of a run.
-const RECORD_KEY: &str = "recover";
-
-/// What `resume` needs to go on after the part that was interrupted.
-#[derive(Serialize, Deserialize)]
-struct RecordedRecovery {
-    fenced: Vec<String>,
-    programs: Option<PathBuf>,
-}
-
-/// After `resume` has finished this run: the rest of the recovery that it is a part of. Returns 0 for any other run.
-pub(super) fn continue_after(
-    meta: &RunMeta,
-    operation: OperationArgs,
-    yes: bool,
-    context: &CommandContext,
-) -> Result<u8, CliFailure> {
-    let Ok(RecordedRecovery { fenced, programs }) =
-        serde_json::from_value(meta.options[RECORD_KEY].clone())
-    else {
-        return Ok(0);
-    };
-    let args = RecoverClusterArgs {
-        plan: false,
-        yes,
-        fenced,
-        from: None,
-        programs,
-        operation,
-    };
-    run_actions(&args, true, context)
-}
-
 pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
-    if args.from.is_some() {
-        let action = RecoveryAction::FromSurvivor(args.from.clone());
-        let code = carry_out(&action, args, context)?;
-        if code != 0 || args.plan {
-            return Ok(code);
-        }
-    }
-    run_actions(args, args.from.is_some(), context)
-}
-
-/// `has_begun`: an earlier part of this recovery is done.
-fn run_actions(
-    args: &RecoverClusterArgs,
-    has_begun: bool,
-    context: &CommandContext,
-) -> Result<u8, CliFailure> {
-    let mut done = Vec::new();
-    loop {
-        let site = args.operation.site(context)?;
-        let plan = block_on(context, async {
-            let assess = recovery::assess(&site, &args.fenced);
-            Ok(slow_hosts::with_notice(&site, context, assess).await?)
-        })?;
-        show(&plan, context)?;
-        let Some(action) = plan.actions.first() else {
-            return Ok(if plan.problems.is_empty() {
-                0
-            } else {
-                ExitKind::Failed.code()
-            });
-        };
-        // Data are replaced only for the disaster that the person has called us for.
-        let replaces_data = matches!(
-            action,
-            RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
-        );
-        if done.contains(action) || replaces_data && (has_begun || !done.is_empty()) {
-            return Err(CliFailure::new(
-                ExitKind::Failed,
-                "the cluster is still failing, or has failed again, after the last recovery operation",
-            )
-            .hint("find the cause: kopsrun doctor"));
-        }
-        let code = carry_out(action, args, context)?;
-        if code != 0 || args.plan {
-            return Ok(code);
-        }
-        done.push(action.clone());
-    }
-}
-
-fn show(plan: &RecoveryPlan, context: &CommandContext) -> Result<(), CliFailure> {
-    let actions: Vec<String> = plan.actions.iter().map(ToString::to_string).collect();
-    if context.format == OutputFormat::Json {
-        let event = serde_json::json!({ "event": "recovery", "notes": plan.notes, "actions": actions, "problems": plan.problems });
-        return context.print(&format!("{}{event}\n", context.line_begin()));
-    }
-    let end = match (actions.is_empty(), plan.problems.is_empty()) {
-        (false, _) => format!("To do: {}\n", actions.join(", then ")),
-        (true, false) => plan.problems.join("\n"),
-        (true, true) => {
-            "Nothing is left to recover. To check certificates, disks and backups too: kopsrun doctor"
-                .to_owned()
-        }
-    };
-    context.print(&format!("{}\n{end}\n", plan.notes.join("\n")))
-}
-
-/// Each part is a run of its own, as if it had been typed.
-fn carry_out(
-    action: &RecoveryAction,
-    args: &RecoverClusterArgs,
-    context: &CommandContext,
-) -> Result<u8, CliFailure> {
-    let programs = args.programs.as_deref().map(|dir| context.path(dir));
-    let path = context
-        .variable("PATH")
-        .map_or_else(Vec::new, |path| std::env::split_paths(path).collect());
-    let fenced = args.fenced.clone();
-    let whole = serde_json::json!(RecordedRecovery {
-        fenced: fenced.clone(),
-        programs: programs.clone()
-    });
-    let request: OperationRequest = match action.clone() {
-        RecoveryAction::Coldstart => ColdstartOptions {}.into(),
-        RecoveryAction::FromSurvivor(from) => RecoverOptions {
-            fenced,
-            from,
-            programs,
-            path,
-        }
-        .into(),
-        RecoveryAction::Restore(set) => {
-            let overrides = RestoreOverrides {
-                fenced,
-                ..Default::default()
-            };
-            RestoreEtcdOptions {
-                set,
-                overrides,
-                programs,
-                path,
-            }
-            .into()
-        }
-        RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
-        RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
-        RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),
-        RecoveryAction::ReplaceNode(node) => ReplaceOptions {
-            node,
-            ..Default::default()
-        }
-        .into(),
+    let options = RecoverOptions {
+        fenced: args.fenced.clone(),
+        from: args.from.clone(),
+        programs: args.programs.as_deref().map(|dir| context.path(dir)),
+        path: context
+            .variable("PATH")
+            .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
     };
     let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
     };
     let site = args.operation.site(context)?;
-    args.operation
-        .execute_part(&request, mode, Some((RECORD_KEY, whole)), &site, context)
+    args.operation.execute(options, mode, &site, context)
 }

@@ -8,7 +8,6 @@ use crate::cli::{prompt, run_record};
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
 use crate::operations::OperationRequest;
 use crate::operations::facts::cluster_identity::inventory_key;
-use crate::operations::ops::apply;
 use clap::Args;
 use std::path::{Path, PathBuf};
 
@@ -42,6 +41,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
             None => return Ok(0),
         },
     };
+    let id = journal::find_outermost(&root, id);
     let (meta, _) = journal::open(&root, &id)?;
     if meta.is_repeated() {
         return repeat(&root, &meta, context);
@@ -72,13 +72,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     mode.yes |= args.yes;
     let observer = Some(run_record::observer(&meta, context)?);
     let (run, _) = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
-    match run_request(&request, mode, &site, run, context)? {
-        0 => {
-            operation.steps.clone_from(&meta.steps);
-            super::recover::continue_after(&meta, operation, mode.yes, context)
-        }
-        code => Ok(code),
-    }
+    run_request(&request, mode, &site, run, context)
 }
 
 /// The run that is meant when none is named. None: nothing is unfinished.
@@ -128,22 +122,14 @@ fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
                 && without_consent(&later.meta).eq(without_consent(meta))
         })
     };
-    // A step of `apply` has a run of its own, and is resumed with it.
-    let is_step = |meta: &RunMeta| {
-        meta.command != apply::COMMAND
-            && runs.iter().any(|other| {
-                other.meta.command == apply::COMMAND
-                    && other.is_unfinished()
-                    && (other.meta.pid, &other.meta.inventory) == (meta.pid, &meta.inventory)
-            })
-    };
     let unfinished = runs.iter().enumerate().filter(|(index, run)| {
         let is_resumable =
             run.meta.is_repeated() || OperationRequest::from_record(&run.meta).is_ok();
         run.is_unfinished()
             && is_resumable
             && !is_replaced(*index, &run.meta)
-            && !is_step(&run.meta)
+            // It is resumed with its parent.
+            && run.meta.parent.is_none()
     });
     unfinished.map(|(_, run)| run.meta.clone()).collect()
 }

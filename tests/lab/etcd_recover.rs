@@ -29,7 +29,7 @@ fn members_of_a_stopped_cluster_are_started_together() {
     lab.etcdctl("node1", &["put", "before", "kept"]);
     lab.succeed(&["recover", "--yes"]).says(
         0,
-        &["Nothing is left to recover", "3 of 3 voters are healthy"],
+        &["nothing is left to recover", "3 of 3 voters are healthy"],
     );
     for host in NODES {
         lab.run(&["sh", host, "systemctl", "disable", "-q", "--now", "etcd"]);

@@ -26,8 +26,8 @@ pub use event::{
     StepOutcome, TaskStatus,
 };
 pub use load::{
-    LoadError, RunState, RunSummary, alive, find, is_dead, is_name, list, list_old, list_since,
-    open, remove, summary,
+    LoadError, RunState, RunSummary, alive, find, find_outermost, is_dead, is_name, list, list_old,
+    list_since, open, remove, summary,
 };
 pub use lock::{FileLock, LockError, LockHolder};
 pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt, shorten_line};

@@ -121,6 +121,8 @@ impl StepTransitions {
                     ..Self::default()
                 };
             }
+            // The steps of a further plan may have the same ids.
+            RunEvent::Plan { .. } => self.ran.clear(),
             RunEvent::RunFinished { .. } => {
                 self.none_open()?;
                 self.finished = true;
@@ -246,6 +248,12 @@ pub fn summary(root: &Path, id: &str) -> Option<RunSummary> {
     is_name(id)
         .then(|| read_summary(&root.join(id)).ok())
         .flatten()
+}
+
+/// The run that `id` is a part of, if its record is there. Otherwise `id`.
+pub fn find_outermost(root: &Path, id: String) -> String {
+    let parent = summary(root, &id).and_then(|run| summary(root, &run.meta.parent?));
+    parent.map_or(id, |run| run.meta.id)
 }
 
 /// Returns whether `id` has the form of a run's name, so that it can't lead to another file.

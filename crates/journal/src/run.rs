@@ -24,6 +24,9 @@ pub struct RunMeta {
     /// The directory of the operator's step files, as an absolute path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<PathBuf>,
+    /// The run that has started this one as a part of its work, as `apply` and `recover` do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
     pub user: String,
     pub host: String,
     pub pid: u32,
@@ -44,6 +47,7 @@ impl RunMeta {
             arguments: super::scrub(arguments),
             inventory,
             steps: None,
+            parent: None,
             user: String::new(),
             host: rustix::system::uname()
                 .nodename()

@@ -63,7 +63,7 @@ impl RunProcess {
             .saturating_sub(SignedDuration::from_secs(2))
             .ok()?;
         let runs = kopsrun_journal::list_since(runs, began).ok()?.into_iter();
-        // The first one: the steps of `apply` have records too.
+        // The first one: its child runs have records too.
         runs.filter(|run| run.meta.pid == self.pid && run.meta.started >= began)
             .min_by_key(|run| run.meta.started)
     }

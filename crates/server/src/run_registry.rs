@@ -169,6 +169,7 @@ pub async fn take_over(store: &dyn ScheduleStore, runs: &Path, id: &str) -> Resu
     // Each machine has an inventory of its own.
     let meta = RunMeta {
         inventory: Vec::new(),
+        parent: None,
         options: localize_options(&shared_run.meta.options).map_err(|name| {
             format!(
                 "run {id} uses an option ({name}) that is only valid on {}: run its command again, there or on another controller",

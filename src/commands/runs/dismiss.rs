@@ -54,14 +54,18 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         (RunEnd::Failed, ExitKind::Failed)
     };
     let user = run_record::user(context);
-    let (run, _) = RecordedRun::reopen(&root, id, &user, None)?;
-    run.emit_synced(RunEvent::RunFinished {
-        end,
-        exit_code: exit.code(),
-        message: Some(format!("dismissed by {user}")),
-        next: Vec::new(),
-    })
-    .map_err(run_record::unwritable)?;
+    let mut children = journal::list_since(&root, meta.started)?;
+    children.retain(|run| run.meta.parent.as_ref() == Some(id) && run.is_unfinished());
+    for id in children.iter().map(|run| &run.meta.id).chain([id]) {
+        let (run, _) = RecordedRun::reopen(&root, id, &user, None)?;
+        run.emit_synced(RunEvent::RunFinished {
+            end,
+            exit_code: exit.code(),
+            message: Some(format!("dismissed by {user}")),
+            next: Vec::new(),
+        })
+        .map_err(run_record::unwritable)?;
+    }
     match context.format {
         OutputFormat::Text => context.print(&format!(
             "dismissed the run {id}: kopsrun {}\n",

@@ -326,6 +326,11 @@ impl TestLab {
             .flatten()
             .map(|entry| entry.expect("an entry").path())
             .filter(|path| path.join("events.jsonl").exists())
+            // The record of `recover` repeats the steps of its children.
+            .filter(|path| {
+                let meta = fs::read_to_string(path.join("meta.json")).unwrap_or_default();
+                !meta.contains(r#""command": "recover""#)
+            })
             .collect();
         // Not by name: names of one second end in any order. This file is written once.
         runs.sort_by_key(|run| {
@@ -335,6 +340,13 @@ impl TestLab {
         });
         runs
     }
+}
+
+fn has_event(run: &Path, event: &str, step: &str) -> bool {
+    let text = fs::read_to_string(run.join("events.jsonl")).unwrap_or_default();
+    let lines = text.lines().filter(|line| line.contains(event));
+    let mut events = lines.flat_map(serde_json::from_str::<Value>);
+    events.any(|e| e["event"] == event && (step.is_empty() || e["step"] == step))
 }
 
 /// When kopsrun is killed: so many milliseconds after this event (of this step; empty: of any) is in its record.
@@ -361,15 +373,9 @@ pub fn every_step() -> bool {
 impl TestLab {
     /// The newest record has this event.
     pub fn recorded(&self, event: &str, step: &str) -> bool {
-        let newest = self.runs().pop();
-        newest.is_some_and(|run| {
-            let text = fs::read_to_string(run.join("events.jsonl")).unwrap_or_default();
-            let mut lines = text.lines().filter(|line| line.contains(event));
-            let events = lines.by_ref().map(serde_json::from_str::<Value>);
-            events
-                .flatten()
-                .any(|e| e["event"] == event && (step.is_empty() || e["step"] == step))
-        })
+        self.runs()
+            .last()
+            .is_some_and(|run| has_event(run, event, step))
     }
 
     /// Starts kopsrun and kills it at the moment; false if it came to its end before.
@@ -377,7 +383,10 @@ impl TestLab {
         let earlier = self.runs().len();
         let mut child = self.start(words);
         let begin = Instant::now();
-        while self.runs().len() == earlier || !self.recorded(event, step) {
+        while !self.runs()[earlier..]
+            .iter()
+            .any(|run| has_event(run, event, step))
+        {
             if child.try_wait().expect("a child").is_some() {
                 return false;
             }

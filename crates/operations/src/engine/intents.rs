@@ -21,7 +21,6 @@ use std::sync::Arc;
 pub(crate) const ADD_NODE: &str = "add-node";
 pub(crate) const REPLACE_NODE: &str = "replace-node";
 pub(crate) const NODE_JOINS: [&str; 2] = [ADD_NODE, REPLACE_NODE];
-pub(crate) const RECOVER_ETCD: &str = "etcd recover";
 
 /// After this time, only the controller that has the run's record goes on with an intent in etcd: nobody else can dismiss that run.
 const SHARED_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);

@@ -20,8 +20,7 @@ pub(crate) async fn execute<O: Operation>(
     result
 }
 
-/// The same under the locks that the run has: for an operation that can only be planned when another is done.
-pub(crate) async fn execute_locked<O: Operation>(
+async fn execute_locked<O: Operation>(
     operation: &O,
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {

@@ -2,6 +2,7 @@
 
 pub mod add_node;
 pub mod apply;
+mod child_run;
 pub(crate) mod driver;
 pub mod patch;
 pub mod rebuild;

@@ -1,4 +1,4 @@
-//! What the command line, `resume` and `apply` all build: an operation with its options.
+//! What the command line, `resume` and child runs all build: an operation with its options. The daemons start a command line.
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, RunContext, RunMode, StepFailure, run_identity};
@@ -8,7 +8,8 @@ use crate::ops::apply::ApplyOptions;
 use crate::ops::driver;
 use crate::ops::patch::PatchOptions;
 use crate::ops::rebuild::RebuildOptions;
-use crate::ops::recover_etcd::RecoverOptions;
+use crate::ops::recover_etcd::RescueOptions;
+use crate::ops::recovery::{self, RecoverOptions};
 use crate::ops::renew_certs::RenewOptions;
 use crate::ops::replace_node::ReplaceOptions;
 use crate::ops::restore_etcd::RestoreEtcdOptions;
@@ -40,7 +41,7 @@ macro_rules! define_requests {
             /// The name of its runs: the command as it is typed.
             pub fn command(&self) -> &'static str {
                 match self {
-                    $(Self::$variant(options) => options.command(),)*
+                    $(Self::$variant(options) => options.name(),)*
                 }
             }
 
@@ -56,14 +57,14 @@ macro_rules! define_requests {
 
             async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
                 match self {
-                    $(Self::$variant(options) => driver::execute(&**options, cx).await,)*
+                    $(Self::$variant(options) => options.execute(cx).await,)*
                 }
             }
 
             /// See [`driver::preview`].
             pub(crate) async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
                 match self {
-                    $(Self::$variant(options) => driver::preview(&**options, cx).await,)*
+                    $(Self::$variant(options) => options.preview(cx).await,)*
                 }
             }
         }
@@ -76,21 +77,65 @@ define_requests! {
     ChangeMembers(MemberChange),
     Patch(PatchOptions),
     Rebuild(RebuildOptions),
-    RecoverEtcd(RecoverOptions),
+    Recover(RecoverOptions),
     RemoveNode(RemoveOptions),
     RenewCerts(RenewOptions),
     ReplaceNode(ReplaceOptions),
+    RescueEtcd(RescueOptions),
     RestoreEtcd(RestoreEtcdOptions),
     StartEtcd(ColdstartOptions),
     Upgrade(UpgradeOptions),
     UpgradeEtcd(EtcdUpgradeOptions),
 }
 
+/// The options of a request: an [`Operation`], or `recover`, which has no steps but those of its children.
+trait RequestOptions {
+    const IS_RESUMABLE: bool;
+
+    fn name(&self) -> &'static str;
+
+    async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop>;
+
+    async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop>;
+}
+
+impl<O: Operation> RequestOptions for O {
+    const IS_RESUMABLE: bool = O::CAN_RESUME;
+
+    fn name(&self) -> &'static str {
+        self.command()
+    }
+
+    async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
+        driver::execute(self, cx).await
+    }
+
+    async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
+        driver::preview(self, cx).await
+    }
+}
+
+impl RequestOptions for RecoverOptions {
+    const IS_RESUMABLE: bool = true;
+
+    fn name(&self) -> &'static str {
+        recovery::COMMAND
+    }
+
+    async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
+        Box::pin(self.run_actions(cx)).await
+    }
+
+    async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
+        Ok(recovery::assess(&cx.site, &self.fenced).await?.notes)
+    }
+}
+
 /// None: the record is that of another operation.
-fn parse_options<O: Operation + DeserializeOwned>(meta: &RunMeta) -> Option<O> {
+fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta) -> Option<O> {
     let fields = meta.options.as_object().cloned().unwrap_or_default();
     let options: O = serde_json::from_value(fields.into()).ok()?;
-    (O::CAN_RESUME && options.command() == meta.command).then_some(options)
+    (O::IS_RESUMABLE && options.name() == meta.command).then_some(options)
 }
 
 impl OperationRequest {

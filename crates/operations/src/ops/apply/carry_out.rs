@@ -1,7 +1,6 @@
 //! Runs the steps of a confirmed plan, and compares once more. The first failure ends it; steps that are done stay so.
 
 use super::action::ApplyAction;
-use super::child_run::run_child;
 use super::compare::{self, ClusterDrift, DifferenceKind};
 use super::facts::{DriftFacts, SurplusHost};
 use super::{ApplyOptions, collect_facts, leaving_hosts, node_marks};
@@ -12,6 +11,7 @@ use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure,
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::add_node::AddOptions;
+use crate::ops::child_run::{self, ChildRun};
 use crate::ops::upgrade::UpgradeOptions;
 use crate::steps::lock_cluster;
 use crate::steps::remove::{RemoveGoal, RemoveOptions};
@@ -115,7 +115,7 @@ async fn run_action((all, index): &(Arc<Reconciliation>, usize)) -> Result<Strin
     }
     let why = report.to_failure();
     all.failure
-        .get_or_init(|| context.report_failure(report, *index > 0));
+        .get_or_init(|| child_run::report_failure(&context.cx, report, *index > 0));
     Err(why)
 }
 
@@ -196,19 +196,6 @@ impl ApplyContext {
         })
     }
 
-    /// "Refused" and "rolled back" say that nothing has changed, which is true only of the first step.
-    fn report_failure(&self, mut report: OperationReport, has_changed: bool) -> OperationReport {
-        if report.end == RunEnd::Refused && self.cx.stop.is_cancelled() {
-            (report.end, report.exit_code) = (RunEnd::Interrupted, 99);
-        }
-        if has_changed && matches!(report.end, RunEnd::Refused | RunEnd::Unwound) {
-            (report.end, report.exit_code) = (RunEnd::Failed, 2);
-            let hint = "the steps before it stay done; to continue, run the same command again";
-            report.next.push(hint.to_owned());
-        }
-        report
-    }
-
     /// The others are those that follow it.
     async fn run_first_action(
         &self,
@@ -249,7 +236,13 @@ impl ApplyContext {
                         serde_json::to_vec(host).unwrap_or_default(),
                     )
                 });
-                Ok(run_child(&self.context_for(facts, actions)?, &request, intent).await?)
+                let child = ChildRun {
+                    request: &request,
+                    is_confirmed: true,
+                    is_step: true,
+                    intent,
+                };
+                Ok(child.run(&self.context_for(facts, actions)?).await?.0)
             }
             None => self.relabel_nodes(facts, &action.hosts).await,
         }

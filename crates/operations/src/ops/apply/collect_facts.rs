@@ -4,7 +4,7 @@ use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder,
 };
 use super::node_marks::{self, AppliedMarks, MarkChanges};
-use super::{ApplyOptions, child_run, leaving_hosts};
+use super::{ApplyOptions, leaving_hosts};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::run_identity::RunIdentity;
@@ -200,7 +200,7 @@ impl<'a> LiveCluster<'a> {
             machine: machine.unwrap_or_else(|why| MachineFinding::Unreachable(why.message)),
             node: live,
             member: self.member_of(host).map(member_standing),
-            has_open_join: child_run::find_open_run(&self.runs, join::COMMAND, host).is_some(),
+            has_open_join: leaving_hosts::find_open_run(&self.runs, join::COMMAND, host).is_some(),
             has_expiring_certificates: false,
         })
     }

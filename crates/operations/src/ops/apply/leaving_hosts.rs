@@ -3,7 +3,6 @@
 //! A node reports its own name and address. So they are checked before the controller connects, and the machine is checked before it
 //! is touched.
 
-use super::child_run;
 use super::collect_facts::{LiveCluster, member_standing};
 use super::facts::{MemberStanding, SurplusHost};
 use crate::engine::StepFailure;
@@ -17,6 +16,7 @@ use crate::steps::{maintenance_cordon, remove};
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::kube::{KubeClient, Node, is_unreachable, machine_id};
 use kopsrun_cluster::{ObservedMember, RemoteHost};
+use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::json;
 use std::net::IpAddr;
@@ -101,7 +101,7 @@ fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) {
         let Ok(before) = serde_json::from_slice::<SurplusHost>(&text) else {
             continue;
         };
-        let latest = child_run::find_open_run(&live.runs, remove::REMOVE, &before.name);
+        let latest = find_open_run(&live.runs, remove::REMOVE, &before.name);
         if latest.is_none_or(|latest| latest.meta.id != run.meta.id)
             || live.declared.contains(&before.name)
         {
@@ -259,4 +259,22 @@ async fn is_same_machine(
         // An etcd host without data: only an interrupted removal has seen that it is the member's.
         None => host.is_half_removed && stored.is_none(),
     })
+}
+
+/// The last run that added or removed the host, if it is one of `command` and did not end.
+pub(super) fn find_open_run<'a>(
+    runs: &'a [RunSummary],
+    command: &str,
+    host: &str,
+) -> Option<&'a RunSummary> {
+    let is_about_host = |run: &&RunSummary| {
+        let options = &run.meta.options;
+        let nodes = options["nodes"].as_array();
+        (options["node"] == host || nodes.is_some_and(|nodes| nodes.iter().any(|one| one == host)))
+            && run.meta.command != remove::DRAIN
+            && !run.meta.only_plans()
+            && run.state != RunState::Ended(RunEnd::Refused)
+    };
+    let latest = runs.iter().rev().find(is_about_host)?;
+    (latest.meta.command == command && latest.is_unfinished()).then_some(latest)
 }

@@ -1,11 +1,10 @@
 //! `kopsrun apply`: the inventory is the desired state.
 //!
 //! `collect_facts` reads the cluster, `compare` finds the differences and `plan` puts them in the safe order; both are pure. Each step of
-//! the plan is an existing operation in a run of its own (`child_run`), which takes the locks and checks its preconditions again.
+//! the plan is an existing operation in a run of its own (`ops::child_run`), which takes the locks and checks its preconditions again.
 
 mod action;
 mod carry_out;
-mod child_run;
 mod collect_facts;
 mod compare;
 mod declared_settings;

@@ -1,6 +1,6 @@
 //! From the data of a stopped member to a proven set.
 
-use super::RecoverOptions;
+use super::RescueOptions;
 use super::select_survivor::{SurvivingData, read_log};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
@@ -29,7 +29,7 @@ const STEP_FILE: &str = "restore-etcd.yml";
 /// The name of the set.
 pub(super) async fn rescue(
     cx: &RunContext,
-    options: &RecoverOptions,
+    options: &RescueOptions,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
     let name = &survivor.host.remote.name;

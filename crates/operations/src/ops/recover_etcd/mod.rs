@@ -1,36 +1,34 @@
-//! Bring back an etcd that has lost its quorum from the data of a member that survived.
+//! The first half of a recovery from a member that survived: its data become a backup set.
 //!
 //! The member whose log goes furthest is stopped, its data are copied here, and a throwaway etcd makes a cluster of its own
-//! of the copy. What it serves becomes a backup set, proven like any other; from there on it is a restore of that set. So
+//! of the copy. What it serves becomes a backup set, proven like any other; `recover` then restores that set. So
 //! nothing on the hosts has changed before there is a set that holds everything that was left.
 
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
 use crate::engine::groups::GROUP;
-use crate::engine::intents;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
     Operation, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
 };
-use crate::ops::driver;
-use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreFindings, RestoreOverrides};
+use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreOverrides};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The verb, as runs record it.
-pub const COMMAND: &str = intents::RECOVER_ETCD;
+pub const COMMAND: &str = "rescue etcd";
 /// The file of a run that names the set that was made.
 const RESCUED: &str = "rescued.json";
 
 /// What the person asked for. Kept in the run, so that it can be resumed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RecoverOptions {
+pub struct RescueOptions {
     /// Hosts and members that are off for certain.
     pub fenced: Vec<String>,
     /// Take the data of this host instead of those that go furthest.
@@ -41,15 +39,8 @@ pub struct RecoverOptions {
     pub path: Vec<PathBuf>,
 }
 
-pub(crate) enum RecoverFindings {
-    /// The data are still only on the survivor's disk.
-    Survivor(Arc<RescueStep>, Vec<String>),
-    /// An earlier try has made a set of them, so only its restore is left.
-    Rescued(RestoreEtcdOptions, RestoreFindings),
-}
-
-impl RecoverOptions {
-    fn restore_options(&self, set: String) -> RestoreEtcdOptions {
+impl RescueOptions {
+    pub(super) fn restore_options(&self, set: String) -> RestoreEtcdOptions {
         RestoreEtcdOptions {
             set,
             overrides: RestoreOverrides {
@@ -62,19 +53,15 @@ impl RecoverOptions {
     }
 }
 
-impl Operation for RecoverOptions {
-    type Facts = RecoverFindings;
+impl Operation for RescueOptions {
+    /// With the notes for the plan.
+    type Facts = (Arc<RescueStep>, Vec<String>);
 
     fn command(&self) -> &'static str {
         COMMAND
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        if let Some(set) = made_before(cx, self).await? {
-            let restore = self.restore_options(set);
-            let findings = restore.observe(cx).await?;
-            return Ok(RecoverFindings::Rescued(restore, findings));
-        }
         let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self).await?;
         // Nothing is stopped for a set that couldn't be restored, and the one question covers the restore too.
         let (restore, data) = (
@@ -87,68 +74,49 @@ impl Operation for RecoverOptions {
             options: self.clone(),
             survivor,
         };
-        Ok(RecoverFindings::Survivor(Arc::new(rescue), notes))
+        Ok((Arc::new(rescue), notes))
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        match facts {
-            RecoverFindings::Rescued(restore, findings) => restore.plan(findings),
-            RecoverFindings::Survivor(rescue, notes) => Ok(OperationPlan::new(
-                format!(
-                    "Recover etcd from the data on {}",
-                    rescue.survivor.host.remote.name
-                ),
-                PlanPart::new(notes.clone(), vec![rescue.step()]),
-            )),
-        }
+    fn plan(&self, (rescue, notes): &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let host = &rescue.survivor.host.remote.name;
+        Ok(OperationPlan::new(
+            format!("Recover etcd from the data on {host}"),
+            PlanPart::new(notes.clone(), vec![rescue.step()]),
+        ))
     }
 
     async fn report(
         &self,
         cx: &RunContext,
-        facts: &Self::Facts,
+        (rescue, _): &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        if let RecoverFindings::Rescued(restore, findings) = facts {
-            return restore.report(cx, findings, ended).await;
-        }
-        if !ended.is_done() {
-            return Ok(ended.into_report(cx, OperationReport::done(""), "no data was changed"));
-        }
-        let rescued =
-            read_intent::<RescuedSet>(&cx.site, cx.run.id(), RESCUED)?.ok_or_else(|| {
-                StepFailure::new("the run record doesn't have the name of the new backup set")
-            })?;
-        let restore = self.restore_options(rescued.set);
-        // The restore was shown and confirmed with the rescue.
-        let mut cx = cx.clone();
-        cx.mode.yes = true;
-        let ended = driver::execute_locked(&restore, &cx).await;
-        // The refusal may name an option that only `restore etcd` has.
-        ended.map_err(|stop| stop.hint_refusal(|| Some(format!(
-    "the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {}",
-    restore.set
-))))
+        let host = &rescue.survivor.host.remote.name;
+        let done = OperationReport::done(format!("the data on {host} is in a verified backup set"));
+        Ok(ended.into_report(cx, done, "no data was changed"))
     }
 }
 
+/// The name of the set that this finished run has made.
+pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, StepFailure> {
+    let rescued = read_intent::<RescuedSet>(&cx.site, run_id, RESCUED)?;
+    rescued.map(|rescued| rescued.set).ok_or_else(|| {
+        StepFailure::new("the run record doesn't have the name of the new backup set")
+    })
+}
+
 /// The name of the set that an earlier try has made, when it still holds all that is left.
-async fn made_before(
+pub(super) async fn find_earlier_set(
     cx: &RunContext,
-    options: &RecoverOptions,
+    options: &RescueOptions,
 ) -> Result<Option<String>, StepFailure> {
     let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
     let Some(rescued) = find_earlier_rescue(cx)?.filter(wanted) else {
         return Ok(None);
     };
-    if !select_survivor::is_all(cx, &rescued).await? {
-        return Ok(None);
-    }
-    if !cx.mode.plan_only {
-        // Also the next try finds it.
-        note_rescued_set(&cx.run, &rescued)?;
-    }
-    Ok(Some(rescued.set))
+    Ok(select_survivor::is_all(cx, &rescued)
+        .await?
+        .then_some(rescued.set))
 }
 
 /// Written down when the set is on the disk and proven.
@@ -168,20 +136,23 @@ fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepF
         .map_err(|error| StepFailure::new(error.to_string()))
 }
 
-/// What the newest try has rescued, unless it came to its end: what is lost after that is another matter.
+/// What the newest try has rescued, unless a restore came to its end since: what is lost after that is another matter.
 fn find_earlier_rescue(cx: &RunContext) -> Result<Option<RescuedSet>, StepFailure> {
-    let tries = cx.list_tries(&[COMMAND], jiff::Timestamp::UNIX_EPOCH)?;
+    let tries = cx.list_tries(
+        &[COMMAND, restore_etcd::COMMAND],
+        jiff::Timestamp::UNIX_EPOCH,
+    )?;
     tries
         .iter()
         .filter(|run| !run.meta.only_plans())
-        .take_while(|run| run.meta.id == cx.run.id() || run.state != RunState::Ended(RunEnd::Done))
+        .take_while(|run| run.meta.command == COMMAND || run.state != RunState::Ended(RunEnd::Done))
         .find_map(|run| read_intent(&cx.site, &run.meta.id, RESCUED).transpose())
         .transpose()
 }
 
 pub(crate) struct RescueStep {
     cx: RunContext,
-    options: RecoverOptions,
+    options: RescueOptions,
     survivor: select_survivor::SurvivingData,
 }
 

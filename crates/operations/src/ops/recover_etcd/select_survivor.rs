@@ -1,6 +1,6 @@
 //! Which member's data go furthest, and whether recovering from them is the right thing. Nothing is changed here.
 
-use super::{RecoverOptions, RescuedSet};
+use super::{RescueOptions, RescuedSet};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
 use crate::engine::{groups, host_files};
@@ -34,7 +34,7 @@ pub(super) struct SurvivingData {
 
 pub(super) async fn select_survivor(
     site: &ClusterSite,
-    options: &RecoverOptions,
+    options: &RescueOptions,
 ) -> Result<(SurvivingData, Vec<String>), StepFailure> {
     let group = groups::list_group(site)?;
     let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;

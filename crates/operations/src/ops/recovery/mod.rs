@@ -1,6 +1,7 @@
-//! `kopsrun recover`: looks at all machines and disks, and chooses the operations that lose least. Changes nothing; each of those
-//! operations checks its own preconditions again.
+//! `kopsrun recover`: looks at all machines and disks, and chooses the operations that lose least. Each of them is a child
+//! run, and checks its own preconditions again. After each, the cluster is assessed anew.
 
+mod carry_out;
 mod nodes;
 mod with_quorum;
 mod without_quorum;
@@ -14,7 +15,6 @@ use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum;
 use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::{self, stored_data};
-use crate::ops::recover_etcd;
 use crate::ops::replace_node;
 use crate::ops::restore_etcd::{self, INTENT, facts::RestoreIntent};
 use jiff::{SignedDuration, Timestamp};
@@ -22,11 +22,30 @@ use kopsrun_backup::KnownCluster;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
+use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::path::PathBuf;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "recover";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoverOptions {
+    /// Hosts and members that are off for certain.
+    pub fenced: Vec<String>,
+    /// Take the data of this host, whatever the others have.
+    pub from: Option<String>,
+    /// Directory of the controller with etcd and etcdutl or etcdctl.
+    pub programs: Option<PathBuf>,
+    /// Where etcd is looked for beside that.
+    pub path: Vec<PathBuf>,
+}
 
 /// One operation on the way back. Shown as the command that does the same, where there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RecoveryAction {
+pub(crate) enum RecoveryAction {
     Coldstart,
     /// From this host, or from the one whose log goes furthest.
     FromSurvivor(Option<String>),
@@ -61,7 +80,7 @@ impl fmt::Display for RecoveryAction {
 
 /// What was found, and what follows from it. After the first action it is made again.
 #[derive(Debug, Default)]
-pub struct RecoveryPlan {
+pub(crate) struct RecoveryPlan {
     pub notes: Vec<String>,
     pub actions: Vec<RecoveryAction>,
     /// What no action mends, with what a person can do.
@@ -81,7 +100,10 @@ struct DisasterFacts<'a> {
 ///
 /// # Errors
 /// Nothing is left to recover from, or a person has to say whose data count.
-pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPlan, StepFailure> {
+pub(crate) async fn assess(
+    site: &ClusterSite,
+    fenced: &[String],
+) -> Result<RecoveryPlan, StepFailure> {
     let (remotes, mut closed) = etcd::connect_hosts(site, groups::list_group(site)?).await;
     let mut plan = RecoveryPlan::default();
     plan.problems
@@ -190,8 +212,7 @@ impl DisasterFacts<'_> {
             read_intent::<RestoreIntent>(self.site, &run.meta.id, INTENT).transpose()
         };
         let run = self.find_unfinished_run(|run| {
-            [restore_etcd::COMMAND, recover_etcd::COMMAND].contains(&run.meta.command.as_str())
-                && intent(run).is_some()
+            run.meta.command == restore_etcd::COMMAND && intent(run).is_some()
         });
         let Some(intent) = run.as_ref().and_then(intent).transpose()? else {
             return Ok(None);
@@ -212,12 +233,6 @@ impl DisasterFacts<'_> {
         let goes_on = serving.map_or(has_begun && !has_served, |now| {
             now == (id, intent.members.len())
         });
-        Ok(goes_on.then(|| {
-            if run.is_some_and(|run| run.meta.command == recover_etcd::COMMAND) {
-                RecoveryAction::FromSurvivor(None)
-            } else {
-                RecoveryAction::Restore(intent.set)
-            }
-        }))
+        Ok(goes_on.then_some(RecoveryAction::Restore(intent.set)))
     }
 }

@@ -287,6 +287,6 @@ fn last_seen(
 
 /// What the newest restore that came to no end had decided.
 pub(crate) fn find_earlier_intent(cx: &RunContext) -> Result<Option<RestoreIntent>, StepFailure> {
-    let found = cx.find_intent(&[COMMAND, intents::RECOVER_ETCD], INTENT, |_| true)?;
+    let found = cx.find_intent(&[COMMAND], INTENT, |_| true)?;
     Ok(found.map(|(_, intent)| intent))
 }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The verb, as runs record it.
-pub const COMMAND: &str = "etcd coldstart";
+pub const COMMAND: &str = "start etcd";
 const STEP_FILE: &str = "restore-etcd.yml";
 
 /// It has no options.

@@ -1,0 +1,183 @@
+//! Runs the first action of each assessment, until none is left.
+
+use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess};
+use crate::OperationRequest;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{RunContext, StepFailure};
+use crate::ops::child_run::{self, ChildRun};
+use crate::ops::recover_etcd::{self, RescueOptions};
+use crate::ops::replace_node::ReplaceOptions;
+use crate::ops::start_etcd::ColdstartOptions;
+use crate::steps::members::MemberChange;
+use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunState};
+
+/// What this process has finished of a recovery.
+#[derive(Default)]
+struct RecoveryProgress {
+    actions: Vec<RecoveryAction>,
+    /// What they have left to the operator.
+    hints: Vec<String>,
+}
+
+impl RecoverOptions {
+    pub(crate) async fn run_actions(
+        &self,
+        cx: &RunContext,
+    ) -> Result<OperationReport, OperationStop> {
+        let mut done = RecoveryProgress::default();
+        let ended = self.repeat_actions(cx, &mut done).await;
+        let report = ended.or_else(OperationStop::into_report)?;
+        Ok(child_run::report_failure(cx, report, !done.actions.is_empty()).hints(done.hints))
+    }
+
+    async fn repeat_actions(
+        &self,
+        cx: &RunContext,
+        done: &mut RecoveryProgress,
+    ) -> Result<OperationReport, OperationStop> {
+        let mut has_begun = has_finished_action(cx)?;
+        loop {
+            // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
+            let action = if self.from.is_some() && !has_begun {
+                RecoveryAction::FromSurvivor(self.from.clone())
+            } else {
+                cx.progress("reading the etcd hosts".to_owned());
+                let plan = Box::pin(assess(&cx.site, &self.fenced)).await?;
+                show_assessment(cx, &plan)?;
+                match plan.actions.first() {
+                    Some(action) => action.clone(),
+                    None => return Ok(report_end(plan.problems, has_begun)),
+                }
+            };
+            // Data are replaced only for the disaster that the person has called us for.
+            let replaces_data = matches!(
+                action,
+                RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
+            );
+            if done.actions.contains(&action) || replaces_data && has_begun {
+                let why = "the cluster is still failing, or has failed again, after the last recovery operation";
+                let why = StepFailure::new(why).hint("find the cause: kopsrun doctor");
+                return Ok(OperationReport::failed(why));
+            }
+            let report = self.run_action(cx, &action).await?;
+            if report.end != RunEnd::Done || cx.mode.plan_only {
+                return Ok(report);
+            }
+            cx.inform(
+                None,
+                format!("done: {}", report.message.unwrap_or_default()),
+            );
+            let command = format!("kopsrun {action}");
+            done.hints.retain(|hint| !hint.ends_with(&command));
+            done.hints.extend(report.next);
+            done.actions.push(action);
+            has_begun = true;
+        }
+    }
+
+    async fn run_action(
+        &self,
+        cx: &RunContext,
+        action: &RecoveryAction,
+    ) -> Result<OperationReport, OperationStop> {
+        let request = match action.clone() {
+            RecoveryAction::FromSurvivor(from) => {
+                return recover_from_survivor(cx, self.rescue_options(from)).await;
+            }
+            RecoveryAction::Coldstart => ColdstartOptions {}.into(),
+            RecoveryAction::Restore(set) => self.rescue_options(None).restore_options(set).into(),
+            RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
+            RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
+            RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),
+            RecoveryAction::ReplaceNode(node) => OperationRequest::from(ReplaceOptions {
+                node,
+                ..ReplaceOptions::default()
+            }),
+        };
+        Ok(show_whole(&request, false).run(cx).await?.0)
+    }
+
+    fn rescue_options(&self, from: Option<String>) -> RescueOptions {
+        RescueOptions {
+            fenced: self.fenced.clone(),
+            from,
+            programs: self.programs.clone(),
+            path: self.path.clone(),
+        }
+    }
+}
+
+fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
+    ChildRun {
+        request,
+        is_confirmed,
+        is_step: false,
+        intent: None,
+    }
+}
+
+/// The survivor's data become a backup set, and that is restored. The one question covers both.
+async fn recover_from_survivor(
+    cx: &RunContext,
+    rescue: RescueOptions,
+) -> Result<OperationReport, OperationStop> {
+    let earlier = recover_etcd::find_earlier_set(cx, &rescue).await?;
+    let is_new = earlier.is_none();
+    let set = if let Some(set) = earlier {
+        set
+    } else {
+        let (report, id) = show_whole(&rescue.clone().into(), false).run(cx).await?;
+        if report.end != RunEnd::Done || cx.mode.plan_only {
+            return Ok(report);
+        }
+        recover_etcd::read_set_name(cx, &id)?
+    };
+    let restore = rescue.restore_options(set.clone()).into();
+    let (mut report, _) = show_whole(&restore, is_new).run(cx).await?;
+    if is_new && report.end == RunEnd::Refused {
+        // The refusal may name an option that only `restore etcd` has.
+        report = report.hint(format!("the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {set}"));
+        report = child_run::report_failure(cx, report, true);
+    }
+    Ok(report)
+}
+
+/// Before this run was resumed. A rescue alone is only half an action.
+fn has_finished_action(cx: &RunContext) -> Result<bool, StepFailure> {
+    let runs = kopsrun_journal::list_since(&cx.site.runs, cx.run.meta().started)
+        .map_err(|error| StepFailure::new(format!("earlier runs can't be read: {error}")))?;
+    Ok(runs.iter().any(|run| {
+        run.meta.parent.as_deref() == Some(cx.run.id())
+            && run.meta.command != recover_etcd::COMMAND
+            && run.state == RunState::Ended(RunEnd::Done)
+    }))
+}
+
+fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> {
+    let actions = Vec::from_iter(plan.actions.iter().map(ToString::to_string));
+    let title = if actions.is_empty() {
+        "The cluster now".to_owned()
+    } else {
+        format!("To do: {}", actions.join(", then "))
+    };
+    cx.emit_synced(RunEvent::Plan {
+        title,
+        notes: plan.notes.clone(),
+        steps: Vec::new(),
+    })
+}
+
+/// `problems`: what no action mends.
+fn report_end(problems: Vec<String>, has_changed: bool) -> OperationReport {
+    let unchanged = if has_changed {
+        ""
+    } else {
+        "; nothing was changed"
+    };
+    if problems.is_empty() {
+        return OperationReport::done(format!("nothing is left to recover{unchanged}"))
+            .hint("to check certificates, disks and backups too: kopsrun doctor");
+    }
+    let why = format!("the cluster is not whole, and the rest needs you{unchanged}");
+    OperationReport::failed(StepFailure::new(why)).hints(problems)
+}
