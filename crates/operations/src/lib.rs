@@ -21,6 +21,8 @@ pub mod facts;
 pub mod ops;
 pub mod reports;
 pub mod steps;
+#[cfg(test)]
+mod test_cluster;
 pub mod tools;
 pub mod wording;
 

@@ -71,6 +71,9 @@ impl EtcdHost {
 }
 
 /// An etcd cluster as seen through its hosts.
+///
+/// The default has no host, so every call fails. It is for plans that are tested without a cluster.
+#[derive(Default)]
 pub struct EtcdCluster {
     pub(crate) gates: Vec<Arc<EtcdHost>>,
     /// Hosts through which it can't be reached, and why.

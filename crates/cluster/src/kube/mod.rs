@@ -127,6 +127,19 @@ impl KubeClient {
         Ok(kube)
     }
 
+    /// A client whose every call fails, for plans that are tested without a cluster. It needs a tokio runtime.
+    pub fn without_server() -> Self {
+        let refuse = tower::service_fn(|_: http::Request<kube::client::Body>| {
+            let refused = std::io::Error::from(std::io::ErrorKind::NotConnected);
+            std::future::ready(Err::<http::Response<kube::client::Body>, _>(refused))
+        });
+        Self {
+            client: Client::new(refuse, "default"),
+            dialer: None,
+            authorities: Arc::default(),
+        }
+    }
+
     pub fn authorities(&self) -> &[Vec<u8>] {
         &self.authorities
     }

@@ -2,7 +2,7 @@
 //! application, to install what the system has new.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{RunContext, SharedStep, StepFailure, tagged_playbook};
+use crate::engine::{PlanPart, RunContext, StepFailure, tagged_playbook};
 use kopsrun_journal::RecordedRun;
 use kopsrun_runner::PlaybookRequest;
 use kopsrun_safe_types::foreign::JoinName;
@@ -47,7 +47,12 @@ impl HookFiles {
     }
 
     /// Find what is wrong with them while nothing has been changed yet.
-    pub fn check(&self, cx: &RunContext, of: HookVariables<'_>) -> Result<(), StepFailure> {
+    pub fn check(&self, cx: &RunContext, operation: &str, host: &str) -> Result<(), StepFailure> {
+        let of = HookVariables {
+            operation,
+            host,
+            step: "",
+        };
         for moment in [HookMoment::Before, HookMoment::After] {
             if let Some(request) = self.request(moment, cx, of)? {
                 tagged_playbook::check(&request)?;
@@ -109,15 +114,15 @@ struct HookStep {
     host: String,
 }
 
-/// The step for this moment, where the person named a file for it. What is wrong with the file is found now.
-pub fn step(
+/// The step for this moment, where the person named a file for it. [`HookFiles::check`] comes first.
+pub(crate) fn plan_part(
     hooks: &HookFiles,
     moment: HookMoment,
     cx: &RunContext,
     (operation, host): (&'static str, &str),
-) -> Result<Option<SharedStep>, StepFailure> {
+) -> PlanPart {
     if hooks.file(moment).is_none() {
-        return Ok(None);
+        return PlanPart::default();
     }
     let hook = HookStep {
         hooks: hooks.clone(),
@@ -126,12 +131,11 @@ pub fn step(
         operation,
         host: host.to_owned(),
     };
-    hook.hooks.check(cx, hook.hook_variables())?;
     let word = moment.word();
     let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
         .title(format!("Run the --{word}-node tasks on {host}"))
         .sentence(format!("run the task file of --{word}-node on {host}"));
-    Ok(Some(step.bind_context(&Arc::new(hook))))
+    PlanPart::from_steps([step.bind_context(&Arc::new(hook))])
 }
 
 impl HookStep {

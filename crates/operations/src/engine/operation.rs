@@ -31,8 +31,8 @@ pub(crate) trait Operation {
     /// A precondition doesn't hold, or there is nothing to do.
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop>;
 
-    /// Puts the steps in their order. It can't reach a host.
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop>;
+    /// Makes the steps and puts them in their order. It can't reach a host, so a test can draw it from facts that it makes up.
+    fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop>;
 
     /// How a run with `--plan` ends when the plan has steps.
     fn report_plan(&self) -> OperationReport {

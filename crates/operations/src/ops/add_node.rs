@@ -5,14 +5,14 @@ use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
-use crate::ops::replace_node;
+use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions};
 use crate::steps::join::state_before_replacement;
-use crate::steps::join::{COMMAND, JoinRequest, build_steps, is_meant_as_node};
+use crate::steps::join::{self, COMMAND, JoinFindings, JoinRequest, is_meant_as_node};
 use crate::steps::lock_cluster;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
 use crate::steps::order::{MemberParts, NodeParts, order_steps};
 use crate::steps::route::balancers::UpdateBalancers;
-use crate::steps::route::move_endpoint;
+use crate::steps::route::{self, RouteFindings};
 use crate::steps::{maintenance_cordon, readiness};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
 use serde::{Deserialize, Serialize};
@@ -32,9 +32,16 @@ pub struct AddOptions {
 }
 
 pub(crate) struct AddFindings {
-    node: NodeParts,
+    /// None: there is no Kubernetes, or it doesn't answer.
+    nodes: Option<NewNodes>,
     /// None: no host is in the group `etcd`.
     member: Option<MemberFindings>,
+}
+
+enum NewNodes {
+    /// None: only the etcd member is missing.
+    Join(Option<JoinFindings>, RouteFindings),
+    Replace(Box<(ReplaceOptions, NodeReplacement)>),
 }
 
 impl Operation for AddOptions {
@@ -45,17 +52,20 @@ impl Operation for AddOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        for host in &self.nodes {
+            self.hooks.check(cx, COMMAND, host)?;
+        }
         let Some(host) = self.nodes.iter().find(|host| is_member(&cx.site, host)) else {
             let kube = node::open(&cx.site).await?;
             lock_cluster(cx).await?;
             for host in &self.nodes {
                 cx.supersede_intents(host).await;
             }
-            let node = self
+            let nodes = self
                 .observe_nodes(cx, &kube, &kube.nodes().await?, false)
                 .await?;
             return Ok(AddFindings {
-                node: self.add_hooks(cx, node)?,
+                nodes: Some(nodes),
                 member: None,
             });
         };
@@ -73,29 +83,32 @@ impl Operation for AddOptions {
             ..MembershipRequest::default()
         };
         let member = membership::observe(cx, &request).await?;
-        let mut node = NodeParts::default();
-        if let Some(kube) = &member.kube {
-            node = self
-                .observe_member_node(cx, kube, host, member.is_unconfirmed)
-                .await?;
-            node = self.add_hooks(cx, node)?;
-        }
+        let nodes = match &member.kube {
+            Some(kube) => Some(
+                self.observe_member_node(cx, kube, host, member.new_key.is_some())
+                    .await?,
+            ),
+            None => None,
+        };
         Ok(AddFindings {
-            node,
+            nodes,
             member: Some(member),
         })
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        Ok(match &facts.member {
-            Some(member) => {
-                OperationPlan::new(&member.title, order_steps(&facts.node, &member.parts))
-            }
-            None => OperationPlan::new(
+    fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let nodes = facts.nodes.as_ref().map(|found| self.plan_nodes(cx, found));
+        let (title, member) = match &facts.member {
+            Some(member) => (member.title.clone(), member.plan_parts()),
+            None => (
                 format!("Add {}", self.nodes.join(", ")),
-                order_steps(&facts.node, &MemberParts::default()),
+                MemberParts::default(),
             ),
-        })
+        };
+        Ok(OperationPlan::new(
+            title,
+            order_steps(&nodes.unwrap_or_default(), &member),
+        ))
     }
 
     async fn report(
@@ -121,7 +134,7 @@ impl AddOptions {
         kube: &KubeClient,
         host: &str,
         is_unconfirmed: bool,
-    ) -> Result<NodeParts, StepFailure> {
+    ) -> Result<NewNodes, StepFailure> {
         let nodes = kube.nodes().await?;
         let now = node::find(&cx.site, &nodes, host);
         let before = state_before_replacement(cx, host, now).await?;
@@ -134,16 +147,17 @@ impl AddOptions {
         if !is_lost {
             return self.observe_nodes(cx, kube, &nodes, is_unconfirmed).await;
         }
-        let replacement = replace_node::ReplaceOptions {
+        let replacement = ReplaceOptions {
             node: host.to_owned(),
             ready_timeout: self.ready_timeout,
             ..Default::default()
         };
-        let machine = replace_node::NewMachine {
+        let machine = NewMachine {
             has_member: true,
             is_unconfirmed,
         };
-        replacement.observe_node(cx, kube, machine).await
+        let found = replacement.observe_node(cx, kube, machine).await?;
+        Ok(NewNodes::Replace(Box::new((replacement, found))))
     }
 
     async fn observe_nodes(
@@ -152,8 +166,8 @@ impl AddOptions {
         kube: &KubeClient,
         all: &[Node],
         is_unconfirmed: bool,
-    ) -> Result<NodeParts, StepFailure> {
-        let mut parts = NodeParts::default();
+    ) -> Result<NewNodes, StepFailure> {
+        let mut joining = None;
         // Of an etcd member, only the member may be missing. A run that was killed may have left the node half.
         let needs_no_node = |host: &String| {
             is_member(&cx.site, host)
@@ -169,34 +183,91 @@ impl AddOptions {
                 patience: self.ready_timeout,
                 is_unconfirmed,
             };
-            parts = build_steps(cx, request, all, kube).await?;
+            joining = Some(join::observe(cx, request, all, kube).await?);
         }
-        let control_plane_hosts = groups::control_plane_hosts(&cx.site);
-        if let Some(plane) = self
-            .nodes
-            .iter()
-            .find(|host| control_plane_hosts.contains(host))
-        {
-            let balancers = UpdateBalancers {
-                cx: cx.clone(),
-                without: None,
-                with: Some(plane.clone()),
-                later: None,
-                former: BTreeSet::new(),
-            };
-            parts.move_clients = move_endpoint::build_steps(cx, kube, (None, Some(plane))).await?;
-            parts.balancers = PlanPart::from_steps([balancers.step()]);
-        }
-        Ok(parts)
+        let routes = match self.find_plane(cx) {
+            Some(plane) => route::observe(cx, kube, (None, Some(plane))).await?,
+            None => RouteFindings::default(),
+        };
+        Ok(NewNodes::Join(joining, routes))
     }
 
-    fn add_hooks(&self, cx: &RunContext, mut parts: NodeParts) -> Result<NodeParts, StepFailure> {
+    fn find_plane(&self, cx: &RunContext) -> Option<&String> {
+        let control_plane_hosts = groups::control_plane_hosts(&cx.site);
+        self.nodes
+            .iter()
+            .find(|host| control_plane_hosts.contains(host))
+    }
+
+    fn plan_nodes(&self, cx: &RunContext, found: &NewNodes) -> NodeParts {
+        let mut parts = match found {
+            NewNodes::Replace(replacement) => replacement.0.plan_node(cx, &replacement.1),
+            NewNodes::Join(joining, routes) => {
+                let balancers = self.find_plane(cx).map(|plane| UpdateBalancers {
+                    cx: cx.clone(),
+                    without: None,
+                    with: Some(plane.clone()),
+                    later: None,
+                    former: BTreeSet::new(),
+                });
+                NodeParts {
+                    move_clients: routes.move_clients(),
+                    balancers: PlanPart::from_steps(balancers.map(UpdateBalancers::step)),
+                    ..joining
+                        .as_ref()
+                        .map(JoinFindings::plan_parts)
+                        .unwrap_or_default()
+                }
+            }
+        };
         for host in &self.nodes {
-            let hook = |moment| hooks::step(&self.hooks, moment, cx, (COMMAND, host));
-            parts.before_hook =
-                PlanPart::from_steps(hook(HookMoment::Before)?).followed_by(parts.before_hook);
-            parts.after_hook = parts.after_hook.ends_with(hook(HookMoment::After)?);
+            let hook = |moment| hooks::plan_part(&self.hooks, moment, cx, (COMMAND, host));
+            parts.before_hook = hook(HookMoment::Before).followed_by(parts.before_hook);
+            parts.after_hook = parts.after_hook.followed_by(hook(HookMoment::After));
         }
-        Ok(parts)
+        parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, assert_plan};
+
+    fn add(hosts: &[&str]) -> AddOptions {
+        AddOptions {
+            nodes: hosts.iter().map(ToString::to_string).collect(),
+            ..AddOptions::default()
+        }
+    }
+
+    #[test]
+    fn one_worker_joins_before_the_others() {
+        let (cluster, hosts) = (TestCluster::new(), ["node4", "node6", "node7"]);
+        let joining = JoinFindings::for_test(&cluster, &hosts, false);
+        let facts = AddFindings {
+            nodes: Some(NewNodes::Join(Some(joining), RouteFindings::default())),
+            member: None,
+        };
+        assert_plan("add-workers", &cluster.draw_plan(&add(&hosts), &facts));
+    }
+
+    #[test]
+    fn kubelet_starts_before_the_member_that_it_runs() {
+        let cluster = TestCluster::new();
+        let joining = JoinFindings::for_test(&cluster, &["node3"], true);
+        let request = MembershipRequest {
+            node: "node3".to_owned(),
+            adds: true,
+            ..MembershipRequest::default()
+        };
+        let facts = AddFindings {
+            nodes: Some(NewNodes::Join(Some(joining), RouteFindings::default())),
+            member: Some(MemberFindings::for_test(&cluster, &request, "++")),
+        };
+        assert_plan(
+            "add-control-plane",
+            &cluster.draw_plan(&add(&["node3"]), &facts),
+        );
     }
 }

@@ -26,7 +26,7 @@ async fn execute_locked<O: Operation>(
 ) -> Result<OperationReport, OperationStop> {
     let observe = Box::pin(operation.observe(cx));
     let facts = observe.instrument(tracing::debug_span!("observe")).await?;
-    let plan = operation.plan(&facts)?;
+    let plan = operation.plan(cx, &facts)?;
     show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
@@ -50,7 +50,7 @@ pub(crate) async fn preview<O: Operation>(
 ) -> Result<Vec<String>, OperationStop> {
     let cx = cx.for_preview();
     let facts = Box::pin(operation.observe(&cx)).await?;
-    let plan = operation.plan(&facts)?;
+    let plan = operation.plan(&cx, &facts)?;
     if plan.part.planned.is_empty() {
         let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
         if report.end != RunEnd::Done {

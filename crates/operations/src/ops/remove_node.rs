@@ -6,16 +6,9 @@ use crate::facts::node;
 use crate::steps::lock_cluster;
 use crate::steps::maintenance_cordon;
 use crate::steps::remove::RemoveGoal;
-use crate::steps::remove::{DRAIN, REMOVE, RemoveOptions, build_steps};
+use crate::steps::remove::{self, DRAIN, REMOVE, RemoveFindings, RemoveOptions};
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::EventSink;
-
-pub(crate) struct RemoveFindings {
-    kube: KubeClient,
-    /// Its name in Kubernetes.
-    node: String,
-    part: PlanPart,
-}
 
 impl Operation for RemoveOptions {
     type Facts = RemoveFindings;
@@ -33,16 +26,15 @@ impl Operation for RemoveOptions {
         if self.goal == RemoveGoal::Remove {
             cx.supersede_intents(&self.node).await;
         }
-        let (part, node) = build_steps(cx, self, &kube).await?;
-        Ok(RemoveFindings { kube, node, part })
+        Ok(remove::observe(cx, self, &kube).await?)
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let title = match self.goal {
-            RemoveGoal::Drain => format!("Drain {}", facts.node),
-            RemoveGoal::Remove => format!("Remove the node {}", facts.node),
+            RemoveGoal::Drain => format!("Drain {}", facts.node_name()),
+            RemoveGoal::Remove => format!("Remove the node {}", facts.node_name()),
         };
-        Ok(OperationPlan::new(title, facts.part.clone()))
+        Ok(OperationPlan::new(title, facts.plan_part()))
     }
 
     async fn report(
@@ -51,10 +43,10 @@ impl Operation for RemoveOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let node = &facts.node;
+        let node = facts.node_name();
         if self.goal == RemoveGoal::Drain
             && ended.is_done()
-            && let Err(why) = maintenance_cordon::keep_cordon(&facts.kube, node, &cx.run).await
+            && let Err(why) = maintenance_cordon::keep_cordon(facts.kube(), node, &cx.run).await
         {
             cx.warn(
                 None,
@@ -72,5 +64,45 @@ impl Operation for RemoveOptions {
             }
         };
         Ok(ended.into_report(cx, done, &format!("{node} stays in the cluster")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::steps::remove::RemoveFacts;
+    use crate::test_cluster::{TestCluster, assert_plan};
+
+    fn draw_removal(facts: RemoveFacts, goal: RemoveGoal) -> String {
+        let cluster = TestCluster::new();
+        let options = RemoveOptions {
+            goal,
+            ..RemoveOptions::default()
+        };
+        cluster.draw_plan(
+            &options,
+            &RemoveFindings::for_test(&cluster, facts, options.clone()),
+        )
+    }
+
+    #[test]
+    fn drain_is_the_beginning_of_a_removal() {
+        let worker = RemoveFacts::for_test("node4");
+        assert_plan("drain", &draw_removal(worker.clone(), RemoveGoal::Drain));
+        assert_plan("remove-worker", &draw_removal(worker, RemoveGoal::Remove));
+    }
+
+    #[test]
+    fn clients_leave_first_and_keepalived_learns_it_last() {
+        let facts = RemoveFacts {
+            plane: true,
+            member: true,
+            membership: Some(Vec::new()),
+            ..RemoveFacts::for_test("node3")
+        };
+        assert_plan(
+            "remove-control-plane",
+            &draw_removal(facts, RemoveGoal::Remove),
+        );
     }
 }

@@ -90,7 +90,7 @@ pub(crate) enum ApplyFindings {
 pub(crate) struct ClusterCreation {
     /// Without child runs, this run holds them.
     _locks: Vec<FileLock>,
-    part: PlanPart,
+    machines: create::CreationFindings,
     /// "3 nodes"
     nodes: String,
     version: EtcdVersion,
@@ -132,16 +132,16 @@ impl Operation for ApplyOptions {
         )))
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         Ok(match facts {
             ApplyFindings::Create(ClusterCreation {
-                part,
+                machines,
                 nodes,
                 version,
                 ..
             }) => OperationPlan::new(
                 format!("Create a cluster of {nodes} with Kubernetes v{version}"),
-                part.clone(),
+                machines.plan_part(create::SeedSteps::default())?,
             ),
             ApplyFindings::Reconcile(reconciliation) => reconciliation.build_plan(),
         })
@@ -199,7 +199,7 @@ impl ApplyOptions {
         }
         Ok(ClusterCreation {
             _locks: cx.lock_controller()?,
-            part: create::build_steps(cx, spec, None, self.rolling.ready_timeout).await?,
+            machines: create::observe(cx, spec, None, self.rolling.ready_timeout).await?,
             nodes: count_of(spec.hosts().len(), "node"),
             version: spec.require_version()?,
         })

@@ -60,9 +60,16 @@ pub struct PatchOptions {
 pub(crate) struct PatchFindings {
     change: Arc<SystemChange>,
     advisory: Vec<advisory::ScannerFinding>,
-    /// How many hosts have something to do, and the steps for them.
-    count: usize,
-    part: PlanPart,
+    rollout: Arc<RollingContext>,
+    notes: Vec<String>,
+    /// The hosts that have something to do, in their order.
+    waves: Vec<Vec<RollingTarget>>,
+}
+
+impl PatchFindings {
+    fn count_hosts(&self) -> usize {
+        self.waves.iter().map(Vec::len).sum()
+    }
 }
 
 impl Operation for PatchOptions {
@@ -92,27 +99,40 @@ impl Operation for PatchOptions {
             probe_worked: Arc::default(),
         });
         let targets = targets(&roll, &change, &nodes).await?;
-        let count = targets.len();
-        let part = match count {
-            0 => PlanPart::default(),
-            _ => plan(&roll, &change, &nodes, targets).await?,
+        let (notes, waves) = match targets.first() {
+            None => Default::default(),
+            Some(first) => {
+                self.rolling.hooks.check(cx, COMMAND, &first.host)?;
+                order_waves(&roll, &change, &nodes, targets).await?
+            }
         };
         Ok(PatchFindings {
             change,
             advisory: advisory.unwrap_or_default(),
-            count,
-            part,
+            rollout: roll,
+            notes,
+            waves,
         })
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        Ok(match facts.count {
-            0 => OperationPlan::default(),
-            count => OperationPlan::new(
-                format!("Patch {}", count_of(count, "node")),
-                facts.part.clone(),
-            ),
-        })
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        if facts.waves.is_empty() {
+            return Ok(OperationPlan::default());
+        }
+        let what = match self.reboot {
+            RebootPolicy::IfNeeded => "install updates, reboot if needed",
+            RebootPolicy::Always => "install updates, reboot",
+            RebootPolicy::Never => "install updates, restart services",
+        };
+        let mut all = vec![steps::stage::step(&facts.rollout, "the updates")];
+        for wave in &facts.waves {
+            let title = format!("Patch {}", rolling::names(wave).join(", "));
+            all.push(steps::wave::step(&facts.rollout, wave.clone(), title, what));
+        }
+        Ok(OperationPlan::new(
+            format!("Patch {}", count_of(facts.count_hosts(), "node")),
+            PlanPart::new(facts.notes.clone(), all),
+        ))
     }
 
     async fn report(
@@ -121,7 +141,7 @@ impl Operation for PatchOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let done = OperationReport::done(match facts.count {
+        let done = OperationReport::done(match facts.count_hosts() {
             0 => "there is nothing to install; nothing was changed".to_owned(),
             count => format!("{} patched and healthy", count_of(count, "node")),
         });
@@ -231,12 +251,13 @@ async fn targets(
     Ok(targets)
 }
 
-async fn plan(
-    rollout: &Arc<RollingContext>,
+/// With the notes for the plan. Refuses where the cluster can't do without the hosts.
+async fn order_waves(
+    rollout: &RollingContext,
     change: &SystemChange,
     nodes: &[Node],
     targets: Vec<RollingTarget>,
-) -> Result<PlanPart, StepFailure> {
+) -> Result<(Vec<String>, Vec<Vec<RollingTarget>>), StepFailure> {
     let (site, options) = (&rollout.cx.site, &rollout.options);
     let mut notes = concurrent_maintenance::find_maintenance(&rollout.kube, nodes).await?;
     concurrent_maintenance::refuse(&notes, options.despite_others)?;
@@ -292,18 +313,8 @@ async fn plan(
             .collect()
     });
 
-    let what = match change.options.reboot {
-        RebootPolicy::IfNeeded => "install updates, reboot if needed",
-        RebootPolicy::Always => "install updates, reboot",
-        RebootPolicy::Never => "install updates, restart services",
-    };
-    let mut all = vec![steps::stage::step(rollout, "the updates")];
     let server_waves = servers.into_iter().map(|target| vec![target]);
-    for wave in server_waves.chain(worker_waves) {
-        let title = format!("Patch {}", rolling::names(&wave).join(", "));
-        all.push(steps::wave::step(rollout, wave, title, what)?);
-    }
-    Ok(PlanPart::new(notes, all))
+    Ok((notes, server_waves.chain(worker_waves).collect()))
 }
 
 fn left_out(change: &SystemChange) -> Option<String> {
@@ -319,4 +330,31 @@ fn left_out(change: &SystemChange) -> Option<String> {
             Vec::from_iter(kept).join(" ")
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, assert_plan};
+
+    #[test]
+    fn updates_are_staged_before_the_first_wave() {
+        let (cluster, options) = (TestCluster::new(), PatchOptions::default());
+        let change = Arc::new(SystemChange {
+            options: options.clone(),
+            hosts: BTreeMap::new(),
+            report: Default::default(),
+        });
+        let waves: [&[&str]; 3] = [&["node1"], &["node4"], &["node5", "node6"]];
+        let facts = PatchFindings {
+            rollout: cluster.rollout(COMMAND, "", Arc::clone(&change) as _),
+            change,
+            advisory: Vec::new(),
+            notes: Vec::new(),
+            waves: waves
+                .map(|wave| wave.iter().map(|host| cluster.target(host)).collect())
+                .into(),
+        };
+        assert_plan("patch", &cluster.draw_plan(&options, &facts));
+    }
 }

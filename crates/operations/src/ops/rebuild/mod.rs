@@ -40,8 +40,14 @@ pub struct RebuildOptions {
     pub workload_timeout: ReadyTimeout,
 }
 
+pub(crate) struct RebuildFindings {
+    context: Arc<RebuildContext>,
+    machines: create::CreationFindings,
+    notes: Vec<String>,
+}
+
 impl Operation for RebuildOptions {
-    type Facts = (Arc<RebuildContext>, PlanPart);
+    type Facts = RebuildFindings;
 
     fn command(&self) -> &'static str {
         COMMAND
@@ -94,34 +100,40 @@ impl Operation for RebuildOptions {
             kubelet_configuration: configuration.kubelet,
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             files,
-            before_init: steps::before_init(&rebuild_context),
-            after_init: steps::after_init(&rebuild_context),
-            after_joins: steps::after_joins(&rebuild_context),
         };
-        let creation = create::build_steps(
+        let machines = create::observe(
             cx,
             &rebuild_context.spec,
             Some(seed),
             ReadyTimeout::default(),
         )
         .await?;
-        Ok((
-            rebuild_context,
-            PlanPart::from_notes(notes.concat()).followed_by(creation),
-        ))
+        Ok(RebuildFindings {
+            context: rebuild_context,
+            machines,
+            notes: notes.concat(),
+        })
     }
 
-    fn plan(&self, (_, part): &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let title = format!("Rebuild the cluster from {}", self.set);
-        Ok(OperationPlan::new(title, part.clone()))
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let creation = facts.machines.plan_part(create::SeedSteps {
+            before_init: steps::before_init(&facts.context),
+            after_init: steps::after_init(&facts.context),
+            after_joins: steps::after_joins(&facts.context),
+        })?;
+        Ok(OperationPlan::new(
+            format!("Rebuild the cluster from {}", self.set),
+            PlanPart::from_notes(facts.notes.clone()).followed_by(creation),
+        ))
     }
 
     async fn report(
         &self,
         cx: &RunContext,
-        (rebuild, _): &Self::Facts,
+        facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
+        let rebuild = &facts.context;
         let done = OperationReport::done(format!(
             "the cluster is back as it was at {}: {}, {}",
             format_time(rebuild.contents.set.manifest.taken),

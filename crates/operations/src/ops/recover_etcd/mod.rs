@@ -77,7 +77,11 @@ impl Operation for RescueOptions {
         Ok((Arc::new(rescue), notes))
     }
 
-    fn plan(&self, (rescue, notes): &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(
+        &self,
+        _: &RunContext,
+        (rescue, notes): &Self::Facts,
+    ) -> Result<OperationPlan, OperationStop> {
         let host = &rescue.survivor.host.remote.name;
         Ok(OperationPlan::new(
             format!("Recover etcd from the data on {host}"),

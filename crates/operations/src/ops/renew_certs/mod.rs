@@ -118,7 +118,7 @@ impl Operation for RenewOptions {
         Ok(findings)
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let mut part = PlanPart::from_notes(facts.notes.clone());
         if let Some(renewal) = &facts.context {
             let hosts = renewal.hosts.iter();
@@ -200,4 +200,38 @@ fn order(targets: &[facts::RenewTarget], members: &[String]) -> Vec<String> {
     let first = members.iter().filter(|host| with.contains(host));
     let others = with.iter().filter(|host| !members.contains(host));
     first.chain(others.copied()).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, assert_plan};
+
+    #[test]
+    fn hosts_are_renewed_one_at_a_time_and_verified_together() {
+        let (cluster, options) = (TestCluster::new(), RenewOptions::default());
+        let context = renew_context::RenewContext {
+            cx: cluster.cx.clone(),
+            remotes: Default::default(),
+            targets: Vec::new(),
+            hosts: ["node1", "node2"].map(str::to_owned).into(),
+            signed: Default::default(),
+            intent: facts::RenewIntent {
+                options: options.clone(),
+                begin: Timestamp::UNIX_EPOCH,
+            },
+            health: health::HealthBefore::Apart,
+            unwell: BTreeSet::new(),
+            restarted_kubelets: Default::default(),
+            first_remaining: None,
+            done: Default::default(),
+        };
+        let facts = RenewFindings {
+            context: Some(Arc::new(context)),
+            notes: Vec::new(),
+            unrenewed: None,
+            is_incomplete: false,
+        };
+        assert_plan("renew-certificates", &cluster.draw_plan(&options, &facts));
+    }
 }

@@ -1,11 +1,13 @@
 //! Replace a node: the steps of `remove-node` for the old one and those of `add-node` for the new one, in the order of `steps::order`.
 //! Where the host is an etcd member, they surround the steps of `steps::membership`.
 
-mod api_routes;
-mod kubernetes_steps;
+mod collect_facts;
+mod plan;
+#[cfg(test)]
+mod whole_plan_tests;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::is_member;
+use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
@@ -13,12 +15,13 @@ use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure,
 use crate::facts::node;
 use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
-use crate::steps::order::{MemberParts, NodeParts, order_steps};
-use crate::steps::{drain, host_key, readiness};
+use crate::steps::order::{MemberParts, NodePlacement, order_steps};
+use crate::steps::{drain, host_key, join, readiness, remove, route};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::{RunEnd, RunState};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The verb, as runs record it.
@@ -60,11 +63,6 @@ impl ReplaceOptions {
         (&self.node, self.target_host())
     }
 
-    /// `--before-node` runs before all steps. Else it runs when the old node is about to be drained.
-    fn hook_comes_first(&self, site: &ClusterSite) -> bool {
-        api_routes::is_plane_host(site, &self.node)
-    }
-
     fn key_consent(&self) -> host_key::KeyConsent {
         match &self.host_key {
             Some(fingerprint) => host_key::KeyConsent::Fingerprint(fingerprint.clone()),
@@ -74,12 +72,33 @@ impl ReplaceOptions {
     }
 }
 
+fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
+    groups::control_plane_hosts(site)
+        .iter()
+        .any(|plane| plane == host)
+}
+
 pub(crate) struct ReplaceFindings {
-    node: NodeParts,
+    /// None: there is no Kubernetes, or it doesn't answer.
+    node: Option<NodeReplacement>,
     /// Where the old or the new host is in the group `etcd`.
     member: Option<MemberFindings>,
-    /// Otherwise: the confirmation of a new host key.
-    host_key: PlanPart,
+    /// Otherwise: a host key that has to be confirmed.
+    new_key: Option<host_key::UnconfirmedKey>,
+}
+
+/// What was found about the Kubernetes node. Without `join` it stays as it is, and only the host's etcd member is replaced.
+#[derive(Default)]
+pub(crate) struct NodeReplacement {
+    placement: NodePlacement,
+    before: Option<join::ReplacedNode>,
+    /// None: an earlier run has removed the old node.
+    leave: Option<remove::RemoveFindings>,
+    join: Option<join::JoinFindings>,
+    routes: route::RouteFindings,
+    /// Of a control-plane node that keeps its name: the addresses that its new machine doesn't have.
+    former: BTreeSet<String>,
+    is_old_machine_off: bool,
 }
 
 impl Operation for ReplaceOptions {
@@ -94,25 +113,28 @@ impl Operation for ReplaceOptions {
         observed.map_err(|stop| stop.hint_refusal(|| replaced_lately(cx, self)))
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let node = facts.node.as_ref().map(|found| self.plan_node(cx, found));
+        let node = node.unwrap_or_default();
         if let Some(member) = &facts.member {
             return Ok(OperationPlan::new(
                 &member.title,
-                order_steps(&facts.node, &member.parts),
+                order_steps(&node, &member.plan_parts()),
             ));
         }
         let title = match self.hosts() {
             (old, new) if old == new => format!("Replace {old}"),
             (old, new) => format!("Replace {old} with {new}"),
         };
+        let key = facts
+            .new_key
+            .as_ref()
+            .map(host_key::UnconfirmedKey::plan_part);
         let no_member = MemberParts {
-            opening: facts.host_key.clone(),
+            opening: key.unwrap_or_default(),
             ..MemberParts::default()
         };
-        Ok(OperationPlan::new(
-            title,
-            order_steps(&facts.node, &no_member),
-        ))
+        Ok(OperationPlan::new(title, order_steps(&node, &no_member)))
     }
 
     async fn report(
@@ -173,9 +195,9 @@ impl ReplaceOptions {
                 is_unconfirmed: key.is_some(),
             };
             return Ok(ReplaceFindings {
-                node: self.observe_node(cx, &kube, machine).await?,
+                node: Some(self.observe_node(cx, &kube, machine).await?),
                 member: None,
-                host_key: key.map(|key| key.plan_part()).unwrap_or_default(),
+                new_key: key,
             });
         }
         let request = MembershipRequest {
@@ -190,48 +212,16 @@ impl ReplaceOptions {
         let member = membership::observe(cx, &request).await?;
         let machine = NewMachine {
             has_member: true,
-            is_unconfirmed: member.is_unconfirmed,
+            is_unconfirmed: member.new_key.is_some(),
         };
         let node = match &member.kube {
-            Some(kube) => self.observe_node(cx, kube, machine).await?,
-            None => NodeParts::default(),
+            Some(kube) => Some(self.observe_node(cx, kube, machine).await?),
+            None => None,
         };
         Ok(ReplaceFindings {
             node,
             member: Some(member),
-            host_key: PlanPart::default(),
-        })
-    }
-
-    pub(crate) async fn observe_node(
-        &self,
-        cx: &RunContext,
-        kube: &KubeClient,
-        machine: NewMachine,
-    ) -> Result<NodeParts, StepFailure> {
-        let hosts @ (old, new) = self.hosts();
-        let former = api_routes::former_addresses(cx, hosts, kube).await?;
-        let mut parts = kubernetes_steps::build_steps(cx, self, machine, kube, &former).await?;
-        parts.balancers = PlanPart::from_steps(api_routes::balancers_step(cx, hosts, &former));
-        parts.after_hook = PlanPart::from_steps(hooks::step(
-            &self.hooks,
-            HookMoment::After,
-            cx,
-            (COMMAND, new),
-        )?);
-        if self.hook_comes_first(&cx.site) && self.hooks.before.is_some() {
-            let files = HookFiles {
-                machine_is_off: cx.site.host(old).await.is_err(),
-                ..self.hooks.clone()
-            };
-            parts.before_hook =
-                PlanPart::from_steps(hooks::step(&files, HookMoment::Before, cx, (COMMAND, old))?);
-        }
-        let (move_clients, keepalived) = api_routes::build_steps(cx, hosts, &former, kube).await?;
-        Ok(NodeParts {
-            move_clients,
-            keepalived: PlanPart::from_steps(keepalived),
-            ..parts
+            new_key: None,
         })
     }
 }

@@ -118,7 +118,7 @@ impl Operation for RestoreEtcdOptions {
         })
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context)).with_intent(
             INTENT,
             None,
@@ -238,4 +238,65 @@ pub async fn commit(
         site.host(&aside.host).await?.remove(&aside.path).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, assert_plan};
+    use kopsrun_backup::BackupSet;
+
+    fn draw_restore(is_running: bool) -> String {
+        let cluster = TestCluster::new();
+        let (site, dir) = (&cluster.cx.site, cluster.cx.run.dir());
+        let options = RestoreEtcdOptions {
+            set: "cluster-1".to_owned(),
+            ..RestoreEtcdOptions::default()
+        };
+        let manifest = serde_json::json!({
+            "version": 1, "set": options.set, "taken": jiff::Timestamp::UNIX_EPOCH, "paths": [], "nodes": [],
+        });
+        let set = BackupSet {
+            dir: dir.to_owned(),
+            manifest: serde_json::from_value(manifest).expect("a manifest"),
+            directory: site.backups.clone(),
+        };
+        let context = restore_context::RestoreContext {
+            cx: cluster.cx.clone(),
+            // Any file will do: a plan doesn't read it.
+            snapshot: set.open("meta.json", &site.backup_keys).expect("a file"),
+            set,
+            hosts: Vec::new(),
+            control_plane_hosts: Vec::new(),
+            intent: facts::RestoreIntent {
+                set: options.set.clone(),
+                token: String::new(),
+                members: Vec::new(),
+                bump: None,
+                revision: 0,
+            },
+            running: is_running,
+            left: Vec::new(),
+            known: None,
+            programs: drill::DrillPrograms {
+                image: None,
+                release: None,
+                configured: None,
+                path: Vec::new(),
+            },
+            verified: std::sync::OnceLock::new(),
+        };
+        let facts = RestoreFindings {
+            context: Arc::new(context),
+            notes: Vec::new(),
+            empty_hosts: Vec::new(),
+        };
+        cluster.draw_plan(&options, &facts)
+    }
+
+    #[test]
+    fn data_are_left_alone_once_the_restored_cluster_serves() {
+        assert_plan("restore-etcd", &draw_restore(false));
+        assert_plan("restore-etcd-that-serves", &draw_restore(true));
+    }
 }

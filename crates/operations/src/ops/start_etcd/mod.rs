@@ -51,7 +51,7 @@ impl Operation for ColdstartOptions {
         }))
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let part = PlanPart::new(facts.notes.clone(), steps::steps(facts));
         Ok(OperationPlan::new("Start all etcd members together", part))
     }
@@ -106,5 +106,26 @@ impl ColdstartContext {
             voters.total,
             voters.tolerance()
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, assert_plan};
+
+    #[test]
+    fn what_was_started_is_never_stopped_again() {
+        let cluster = TestCluster::new();
+        let facts = Arc::new(ColdstartContext {
+            notes: Vec::new(),
+            cx: cluster.cx.clone(),
+            hosts: Vec::new(),
+            control_plane_hosts: Vec::new(),
+        });
+        assert_plan(
+            "start-etcd",
+            &cluster.draw_plan(&ColdstartOptions {}, &facts),
+        );
     }
 }

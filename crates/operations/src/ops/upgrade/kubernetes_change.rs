@@ -115,26 +115,26 @@ impl KubernetesChange {
         Ok(self.bundles.get_or_init(|| found).notes())
     }
 
-    /// The step that brings the software to all machines, if any. What is wrong with step files is found now.
-    pub(super) fn stage_step(
-        &self,
-        rollout: &Arc<RollingContext>,
-    ) -> Result<Option<SharedStep>, StepFailure> {
-        let hosts = self.hosts_by_provisioner();
-        for (provisioner, hosts) in &hosts {
+    /// Finds what is wrong with step files and hooks while nothing has been changed yet.
+    pub(super) fn check_step_files(&self, rollout: &RollingContext) -> Result<(), StepFailure> {
+        for (provisioner, hosts) in self.hosts_by_provisioner() {
             if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
                 return Err(kubespray_rollback_refusal());
             }
             provisioner.check(hosts[0], self.software(rollout, false))?;
+            (rollout.options.hooks).check(&rollout.cx, rollout.command, hosts[0])?;
         }
-        Ok((!hosts.is_empty()).then(|| steps::stage::step(rollout, &self.version)))
+        Ok(())
+    }
+
+    /// The step that brings the software to all machines, if any.
+    pub(super) fn stage_step(&self, rollout: &Arc<RollingContext>) -> Option<SharedStep> {
+        (!self.hosts_by_provisioner().is_empty())
+            .then(|| steps::stage::step(rollout, &self.version))
     }
 
     /// A step a wave, then one for the followers.
-    pub(super) fn steps(
-        &self,
-        rollout: &Arc<RollingContext>,
-    ) -> Result<Vec<SharedStep>, StepFailure> {
+    pub(super) fn steps(&self, rollout: &Arc<RollingContext>) -> Vec<SharedStep> {
         let mut all = Vec::new();
         for wave in &self.waves {
             let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
@@ -144,13 +144,13 @@ impl KubernetesChange {
             } else {
                 format!("kubelet to {}", self.version)
             };
-            all.push(steps::wave::step(rollout, nodes, title, &what)?);
+            all.push(steps::wave::step(rollout, nodes, title, &what));
         }
         if !self.followers.is_empty() {
             let hosts = self.followers.iter().map(|one| one.node.host.clone());
             all.push(follow_step::step(rollout, &self.version, hosts.collect()));
         }
-        Ok(all)
+        all
     }
 
     pub(super) fn title(&self, nodes: &str) -> String {

@@ -16,6 +16,8 @@ mod provisioner;
 mod removed_apis;
 mod route;
 mod version_skew;
+#[cfg(test)]
+mod whole_plan_tests;
 
 pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub(crate) use version_skew::is_supported_skew;
@@ -26,7 +28,7 @@ use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure,
 use crate::facts::node;
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::ops::upgrade_etcd as etcd_upgrade;
-use crate::ops::upgrade_etcd::{EtcdUpgradeOptions, EtcdUpgradePart};
+use crate::ops::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
 use crate::steps::lock_cluster;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, steps};
@@ -78,7 +80,7 @@ impl UpgradeOptions {
 
 pub(crate) struct UpgradeFindings {
     notes: Vec<String>,
-    etcd: Option<EtcdUpgradePart>,
+    etcd: Option<EtcdUpgradeFindings>,
     /// One for each version on the way, and at least one.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
     to: EtcdVersion,
@@ -100,11 +102,11 @@ impl Operation for UpgradeOptions {
         let mut facts = collect_facts::facts(&cx.site, kube, self).await?;
         // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
         let reached = facts.etcd.filter(|_| facts.is_begun);
-        let etcd = etcd_upgrade::plan_to_newest(cx, &self.etcd_options(), reached).await?;
+        let etcd = etcd_upgrade::observe_newest(cx, &self.etcd_options(), reached).await?;
         facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
         let plan = plan(&facts, to, self)?;
         if plan.nodes().is_empty() {
-            if let Some(etcd) = etcd.filter(|etcd| etcd.disturbs) {
+            if let Some(etcd) = etcd.filter(EtcdUpgradeFindings::disturbs) {
                 let why = StepFailure::new(format!(
                     "all selected nodes already run v{to}; only etcd needs an upgrade"
                 ));
@@ -153,7 +155,9 @@ impl Operation for UpgradeOptions {
             notes.extend(hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?);
         }
         notes.extend(check_cluster(&cx.site, kube, self, &targets, to).await?);
-
+        for (change, rollout) in &rolls {
+            change.check_step_files(rollout)?;
+        }
         Ok(UpgradeFindings {
             notes,
             etcd,
@@ -163,19 +167,19 @@ impl Operation for UpgradeOptions {
         })
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let (goal, last) = &facts.rolls[facts.rolls.len() - 1];
         // Whatever can't be had is found before the first change.
         let mut part = PlanPart::from_notes(facts.notes.clone());
         for (change, roll) in &facts.rolls {
-            part = part.ends_with(change.stage_step(roll)?);
+            part = part.ends_with(change.stage_step(roll));
         }
         if let Some(etcd) = &facts.etcd {
-            let gate = etcd.disturbs.then(|| steps::gate::step(last));
-            part = part.ends_with(gate).followed_by(etcd.part.clone());
+            let gate = etcd.disturbs().then(|| steps::gate::step(last));
+            part = part.ends_with(gate).followed_by(etcd.plan_part()?);
         }
         for (change, roll) in &facts.rolls {
-            part = part.followed_by(PlanPart::from_steps(change.steps(roll)?));
+            part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
         }
         Ok(OperationPlan::new(goal.title(&facts.nodes), part))
     }

@@ -6,6 +6,8 @@ mod settings;
 mod steps;
 mod stored_members;
 mod v2_data;
+#[cfg(test)]
+mod whole_plan_tests;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
@@ -105,74 +107,38 @@ impl EtcdUpgrade {
         Ok(new(cx.site.clone(), etcd, members, for_events))
     }
 
-    fn to_part(&self, goal: EtcdVersion, part: PlanPart) -> EtcdUpgradePart {
-        let is_healthy = self.members.iter().all(|member| member.running.is_some());
-        EtcdUpgradePart {
-            members: self.members.len(),
-            goal,
-            disturbs: is_healthy && self.oldest_version() < goal,
-            part,
-        }
-    }
-
     fn oldest_version(&self) -> EtcdVersion {
         let running = self.members.iter().filter_map(|member| member.running);
         running.min().unwrap_or_default()
     }
 
-    /// The release that all members have in the end, and the steps there. The command's options for releases begin with `prefix`.
-    async fn plan_forward(
-        self: &Arc<Self>,
+    /// The command's options for releases begin with `prefix`.
+    async fn check_forward(
+        self: Arc<Self>,
         to: &str,
         prefix: &str,
-    ) -> Result<(EtcdVersion, PlanPart), StepFailure> {
+    ) -> Result<EtcdUpgradeFindings, StepFailure> {
         let oldest = self.oldest_version();
-        let route = collect_facts::route(self, oldest, to, prefix)?;
-        let goal = route.last().copied().unwrap_or(oldest);
-        let notes = collect_facts::check_hosts(self, &route).await?;
-        let mut part = PlanPart::new(notes, steps::stage_releases(self, &route));
-        let Some(for_events) = &self.events else {
-            let upgrades = route
-                .iter()
-                .flat_map(|version| steps::upgrade_members(self, *version));
-            let rest = upgrades.chain(steps::finish(self, goal));
-            return Ok((goal, part.followed_by(PlanPart::from_steps(rest))));
+        let versions = collect_facts::route(&self, oldest, to, prefix)?;
+        let notes = collect_facts::check_hosts(&self, &versions).await?;
+        let events_route = match &self.events {
+            Some(for_events) => for_events.check_events(to, prefix, oldest).await?,
+            None => ReleaseRoute::default(),
         };
-        let (events_route, notes) = for_events.plan_events(to, prefix, oldest).await?;
-        let label = |notes, steps| events::label_part(PlanPart::new(notes, steps));
-        part = part.followed_by(label(
-            notes,
-            steps::stage_releases(for_events, &events_route),
-        ));
-        // Both take each release before either takes the next: a restart would give the one behind the other's program.
-        for &version in BTreeSet::from_iter(route.iter().chain(&events_route)) {
-            if route.contains(&version) {
-                part =
-                    part.followed_by(PlanPart::from_steps(steps::upgrade_members(self, version)));
-            }
-            if events_route.contains(&version) {
-                part = part.followed_by(label(
-                    Vec::new(),
-                    steps::upgrade_members(for_events, version),
-                ));
-            }
-        }
-        let events_goal = events_route.last().copied();
-        let events_goal = events_goal.unwrap_or(for_events.oldest_version());
-        part = part.followed_by(label(Vec::new(), steps::finish(for_events, events_goal)));
-        Ok((
-            goal,
-            part.followed_by(PlanPart::from_steps(steps::finish(self, goal))),
-        ))
+        Ok(EtcdUpgradeFindings {
+            goal: versions.last().copied().unwrap_or(oldest),
+            upgrade: self,
+            routes: Some((ReleaseRoute { versions, notes }, events_route)),
+        })
     }
 
     /// The releases and the notes for the etcd for events, beside a main one of the version `main`.
-    async fn plan_events(
+    async fn check_events(
         &self,
         to: &str,
         prefix: &str,
         main: EtcdVersion,
-    ) -> Result<(Vec<EtcdVersion>, Vec<String>), StepFailure> {
+    ) -> Result<ReleaseRoute, StepFailure> {
         let label = |mut why: StepFailure| {
             why.message = format!("{}: {}", events::NAME, why.message);
             why
@@ -189,26 +155,83 @@ impl EtcdUpgrade {
             .map_err(label)?;
         // Its turn comes when the main members can't go back any more.
         notes.retain(|note| note != collect_facts::ROLLBACK_NOTE);
-        Ok((route, notes))
+        Ok(ReleaseRoute {
+            versions: route,
+            notes,
+        })
     }
 }
 
-/// The steps of an upgrade, alone or as a part of another operation's plan.
-pub(crate) struct EtcdUpgradePart {
-    /// How many the main etcd has.
-    members: usize,
+/// The releases that one etcd cluster takes, in their order.
+#[derive(Default)]
+struct ReleaseRoute {
+    versions: Vec<EtcdVersion>,
+    notes: Vec<String>,
+}
+
+/// An upgrade that nothing forbids, alone or as a part of another operation's plan.
+pub(crate) struct EtcdUpgradeFindings {
+    upgrade: Arc<EtcdUpgrade>,
+    /// The release that all members have in the end.
     pub(crate) goal: EtcdVersion,
+    /// Of the main etcd, and of the one for events. None: members go back.
+    routes: Option<(ReleaseRoute, ReleaseRoute)>,
+}
+
+impl EtcdUpgradeFindings {
     /// All members are healthy, and some will be restarted.
-    pub(crate) disturbs: bool,
-    pub(crate) part: PlanPart,
+    pub(crate) fn disturbs(&self) -> bool {
+        let mut members = self.upgrade.members.iter();
+        members.all(|member| member.running.is_some()) && self.upgrade.oldest_version() < self.goal
+    }
+
+    /// # Errors
+    /// There is nothing to roll back.
+    pub(crate) fn plan_part(&self) -> Result<PlanPart, StepFailure> {
+        let main = &self.upgrade;
+        let Some((route, events_route)) = &self.routes else {
+            return steps::rollback_steps(main, self.goal).map(PlanPart::from_steps);
+        };
+        let for_events = |make: &dyn Fn(&Arc<EtcdUpgrade>) -> PlanPart| {
+            events::label_part(main.events.as_ref().map(make).unwrap_or_default())
+        };
+        let stage = |etcd: &Arc<EtcdUpgrade>, route: &ReleaseRoute| {
+            PlanPart::new(
+                route.notes.clone(),
+                steps::stage_releases(etcd, &route.versions),
+            )
+        };
+        let upgrade = |etcd: &Arc<EtcdUpgrade>, route: &ReleaseRoute, version| {
+            let steps = route
+                .versions
+                .contains(&version)
+                .then(|| steps::upgrade_members(etcd, version));
+            PlanPart::from_steps(steps.unwrap_or_default())
+        };
+        let finish = |etcd: &Arc<EtcdUpgrade>, route: &ReleaseRoute| {
+            let goal = route.versions.last().copied();
+            PlanPart::from_steps(steps::finish(etcd, goal.unwrap_or(etcd.oldest_version())))
+        };
+        let mut part =
+            stage(main, route).followed_by(for_events(&|etcd| stage(etcd, events_route)));
+        // Both take each release before either takes the next: a restart would give the one behind the other's program.
+        for &version in BTreeSet::from_iter(route.versions.iter().chain(&events_route.versions)) {
+            part = part
+                .followed_by(upgrade(main, route, version))
+                .followed_by(for_events(&|etcd| upgrade(etcd, events_route, version)));
+        }
+        Ok(part
+            .followed_by(for_events(&|etcd| finish(etcd, events_route)))
+            .followed_by(finish(main, route)))
+    }
 }
 
 /// To the newest of the releases that `options` name, for `kopsrun upgrade`. None: they name none, or `reached` is as new.
-pub(crate) async fn plan_to_newest(
+pub(crate) async fn observe_newest(
     cx: &RunContext,
     options: &EtcdUpgradeOptions,
     reached: Option<EtcdVersion>,
-) -> Result<Option<EtcdUpgradePart>, StepFailure> {
+) -> Result<Option<EtcdUpgradeFindings>, StepFailure> {
     let releases = collect_facts::releases(options).await?;
     if releases.keys().all(|version| Some(*version) <= reached) {
         return Ok(None);
@@ -219,12 +242,11 @@ pub(crate) async fn plan_to_newest(
             .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
-    let (goal, part) = etcd_upgrade.plan_forward(&to, "--etcd-").await?;
-    Ok(Some(etcd_upgrade.to_part(goal, part)))
+    etcd_upgrade.check_forward(&to, "--etcd-").await.map(Some)
 }
 
 impl Operation for EtcdUpgradeOptions {
-    type Facts = EtcdUpgradePart;
+    type Facts = EtcdUpgradeFindings;
 
     fn command(&self) -> &'static str {
         COMMAND
@@ -234,20 +256,19 @@ impl Operation for EtcdUpgradeOptions {
         lock_cluster(cx).await?;
         let releases = collect_facts::releases(self).await?;
         let upgrade = EtcdUpgrade::read(cx, self, releases).await?;
-        let oldest = upgrade.oldest_version();
-        let (goal, part) = match &self.to {
-            Some(to) => upgrade.plan_forward(to, "--").await?,
-            None => (
-                oldest,
-                PlanPart::from_steps(steps::rollback_steps(&upgrade, oldest)?),
-            ),
-        };
-        Ok(upgrade.to_part(goal, part))
+        Ok(match &self.to {
+            Some(to) => upgrade.check_forward(to, "--").await?,
+            None => EtcdUpgradeFindings {
+                goal: upgrade.oldest_version(),
+                upgrade,
+                routes: None,
+            },
+        })
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let title = format!("Bring all etcd members to {}", facts.goal);
-        Ok(OperationPlan::new(title, facts.part.clone()))
+        Ok(OperationPlan::new(title, facts.plan_part()?))
     }
 
     async fn report(
@@ -256,7 +277,7 @@ impl Operation for EtcdUpgradeOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let (goal, members) = (facts.goal, count_of(facts.members, "member"));
+        let (goal, members) = (facts.goal, count_of(facts.upgrade.members.len(), "member"));
         let done = OperationReport::done(format!(
             "etcd {goal} runs on {members}, all healthy, with equal data"
         ))

@@ -24,6 +24,7 @@ use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
 use create_context::CreateContext;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
+use prepare::MachinePreparation;
 use serde_json::Value as Json;
 use std::sync::Arc;
 
@@ -42,8 +43,7 @@ pub(crate) struct SeedFile {
 
 /// What a cluster begins with that is not new.
 ///
-/// Order: mark the machines, prepare them, write `files`, `before_init`, kubeadm init (it accepts data in /var/lib/etcd), `after_init`,
-/// joins, labels, verify. The inventory's manifests are not applied: the data has the add-ons.
+/// kubeadm init accepts data in /var/lib/etcd. The inventory's manifests are not applied: the data has the add-ons.
 #[derive(Default)]
 pub(crate) struct ClusterSeed {
     /// Kept in the machines' mark, such as the id of a backup set. Only a seed with the same origin finishes a half-made cluster.
@@ -55,6 +55,11 @@ pub(crate) struct ClusterSeed {
     pub(crate) kubelet_configuration: Option<Json>,
     pub(crate) proxy_configuration: Option<Json>,
     pub(crate) files: Vec<SeedFile>,
+}
+
+/// The steps that a [`ClusterSeed`] adds.
+#[derive(Default)]
+pub(crate) struct SeedSteps {
     /// containerd runs and has the control plane's images; the kubelet has no configuration yet.
     pub(crate) before_init: PlanPart,
     /// The API server on `init_host` runs, and kubeadm has not written to it; no other machine has joined (unless the run is a repeated one).
@@ -75,14 +80,22 @@ pub(crate) fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -
     }
 }
 
-/// All steps from empty or half-made machines to a cluster that is verified. Refuses where a cluster exists.
+/// Empty or half-made machines that can become a cluster.
+pub(crate) struct CreationFindings {
+    context: Arc<CreateContext>,
+    notes: Vec<String>,
+    /// None: an earlier run has verified the cluster, and only the marks are left.
+    preparation: Option<Arc<MachinePreparation>>,
+}
+
+/// Reads the machines. Refuses where a cluster exists.
 /// The caller holds the locks on the controller; there is no etcd for a cluster lock.
-pub(crate) async fn build_steps(
+pub(crate) async fn observe(
     cx: &RunContext,
     spec: &ClusterSpec,
-    mut seed: Option<ClusterSeed>,
+    seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
-) -> Result<PlanPart, StepFailure> {
+) -> Result<CreationFindings, StepFailure> {
     preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
     let states = presence::read_machines(&cx.site).await?;
     let presence = presence::classify(&states)?;
@@ -91,23 +104,17 @@ pub(crate) async fn build_steps(
         Some(seed) => seed.init_host.clone(),
         None => choose_init_host(spec, &presence),
     };
-    let seed_steps = seed.as_mut().map(|seed| {
-        [
-            &mut seed.before_init,
-            &mut seed.after_init,
-            &mut seed.after_joins,
-        ]
-        .map(std::mem::take)
-    });
-    let [before_init, after_init, after_joins] = seed_steps.unwrap_or_default();
     let creation =
         CreateContext::new(cx, spec, seed, (&init_host, &states), ready_timeout.0).await?;
     let creation = Arc::new(creation);
     let is_verified =
         |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
-    let last = after_joins.ends_with(Some(steps::marks::remove_step(&creation)));
     if states.iter().any(is_verified) {
-        return Ok(last);
+        return Ok(CreationFindings {
+            context: creation,
+            notes: Vec::new(),
+            preparation: None,
+        });
     }
     preconditions::check_machines(&creation, &states).await?;
     let mut notes = plan_notes::describe_cluster(&creation);
@@ -119,5 +126,15 @@ pub(crate) async fn build_steps(
     let wanted = creation.version.to_string();
     let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
     notes.extend(bundles.notes());
-    Ok(steps::build_part(&creation, bundles, notes, [before_init, after_init])?.followed_by(last))
+    let preparation = MachinePreparation::for_creation(&creation, bundles);
+    preparation.check_step_file()?;
+    Ok(CreationFindings {
+        context: creation,
+        notes,
+        preparation: Some(Arc::new(preparation)),
+    })
 }
+
+#[cfg(test)]
+#[path = "whole_plan_tests.rs"]
+mod tests;

@@ -1,7 +1,7 @@
 //! Machines get containerd and the Kubernetes packages: those of a new cluster, and those that join it later.
 
 use super::STEP_FILE;
-use super::create_context::finish_all;
+use super::create_context::{CreateContext, finish_all};
 use super::local_balancer;
 use super::machine_state::{CreationMark, CreationState, PREPARED};
 use crate::engine::cluster_site::ClusterSite;
@@ -28,7 +28,7 @@ const SETTINGS: [&str; 4] = [
     "containerd_restrict_oom_score_adj",
 ];
 
-pub(super) struct MachinePreparation {
+pub(crate) struct MachinePreparation {
     pub(super) cx: RunContext,
     pub(super) spec: ClusterSpec,
     pub(super) hosts: Vec<String>,
@@ -40,14 +40,14 @@ pub(super) struct MachinePreparation {
     pub(super) bundles: BundleSupply,
 }
 
-/// One step that gives these machines containerd and the packages of `version` (all at once), so that `add-node` can join them.
+/// For one step that gives these machines containerd and the packages of `version` (all at once), so that `add-node` can join them.
 /// A machine that has anything of a cluster is left as it is: `add-node` decides about it.
 pub(crate) async fn prepare_machines(
     cx: &RunContext,
     spec: &ClusterSpec,
     hosts: &[String],
     version: EtcdVersion,
-) -> Result<PlanPart, StepFailure> {
+) -> Result<Arc<MachinePreparation>, StepFailure> {
     // The inventory of a cluster that another tool made may name no endpoint, though the cluster has one.
     let kube = node::open(&cx.site).await?;
     let has_balancers = api_route::cluster_endpoint(&kube).await?.is_none();
@@ -62,7 +62,7 @@ pub(crate) async fn prepare_machines(
             .await?,
     };
     creation.check_step_file()?;
-    Ok(PlanPart::from_steps(vec![creation.into_step()]))
+    Ok(Arc::new(creation))
 }
 
 /// The inventory is one from which kopsrun creates the cluster, so its nodes have the packages that kopsrun installs.
@@ -77,7 +77,25 @@ pub(crate) fn has_own_packages(site: &ClusterSite) -> bool {
 }
 
 impl MachinePreparation {
-    pub(super) fn into_step(self) -> SharedStep {
+    /// Of all machines of a new cluster.
+    pub(super) fn for_creation(creation: &CreateContext, bundles: BundleSupply) -> Self {
+        let mut spec = creation.spec.clone();
+        // A seed or `kubeadm_cluster_configuration` may name another, and the sandbox image is there too.
+        if let Some(repository) = creation.documents.cluster["imageRepository"].as_str() {
+            repository.clone_into(&mut spec.image_repository);
+        }
+        Self {
+            cx: creation.cx.clone(),
+            hosts: spec.hosts(),
+            spec,
+            version: creation.version,
+            has_balancers: true,
+            mark: Some(creation.mark.clone()),
+            bundles,
+        }
+    }
+
+    pub(crate) fn step(self: &Arc<Self>) -> SharedStep {
         let title = format!(
             "Install packages on {}",
             count_of(self.hosts.len(), "machine")
@@ -89,7 +107,7 @@ impl MachinePreparation {
         StepDefinition::new("install-packages", Self::check_all, Self::prepare_all)
             .title(title)
             .sentence(sentence)
-            .bind_context(&Arc::new(self))
+            .bind_context(self)
     }
 
     fn step_file(&self) -> StepFileRun<'_> {

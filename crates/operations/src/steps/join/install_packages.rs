@@ -3,24 +3,27 @@
 use super::choose_template::has_packages;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::spec::ClusterSpec;
-use crate::steps::create;
+use crate::steps::create::{self, prepare::MachinePreparation};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use std::sync::Arc;
 
 /// `version`: of the template node, whose binaries then match the packages.
-pub(super) async fn plan_part(
+pub(super) async fn observe(
     cx: &RunContext,
     hosts: &[String],
     version: &str,
-) -> Result<PlanPart, StepFailure> {
+) -> Result<Option<Arc<MachinePreparation>>, StepFailure> {
     let mut hosts = hosts.to_vec();
     hosts.retain(|host| {
         let provisioner = (cx.site.variable)(host, "provisioner");
         provisioner.is_none_or(|name| name == "kubeadm") && !has_packages(&cx.site, host)
     });
     if hosts.is_empty() {
-        return Ok(PlanPart::default());
+        return Ok(None);
     }
     let version = EtcdVersion::parse(version)
         .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
-    create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version).await
+    create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version)
+        .await
+        .map(Some)
 }

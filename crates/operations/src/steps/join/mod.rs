@@ -4,6 +4,8 @@
 mod check_ports;
 mod choose_template;
 mod collect_facts;
+#[cfg(test)]
+mod findings_for_tests;
 mod install_packages;
 mod join_context;
 mod machine_plan;
@@ -26,11 +28,11 @@ use crate::engine::intents;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::node;
 use crate::facts::node::kubeconfig;
-use crate::steps::create::prepare::has_own_packages;
+use crate::steps::create::prepare::{MachinePreparation, has_own_packages};
 use crate::steps::labels_taints::NodeMarks;
-use crate::steps::order::NodeParts;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::readiness;
+use crate::steps::route::move_endpoint::EndpointMove;
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
 use futures::future::join_all;
 use join_context::JoinContext;
@@ -61,13 +63,24 @@ pub(crate) struct JoinRequest<'a> {
     pub(crate) is_unconfirmed: bool,
 }
 
-/// The steps by which hosts become nodes. The cluster notices nothing of the first ones.
-pub(crate) async fn build_steps(
+/// Hosts that are fit to become nodes.
+pub(crate) struct JoinFindings {
+    context: Arc<JoinContext>,
+    hosts: Vec<String>,
+    notes: Vec<String>,
+    /// Where the cluster has the packages that kopsrun installs.
+    packages: Option<Arc<MachinePreparation>>,
+    /// Where kubespray would ask the API server that it replaces.
+    endpoint: Option<Arc<EndpointMove>>,
+}
+
+/// Chooses a template node and reads the machines.
+pub(crate) async fn observe(
     cx: &RunContext,
     request: JoinRequest<'_>,
     all: &[Node],
     kube: &KubeClient,
-) -> Result<NodeParts, StepFailure> {
+) -> Result<JoinFindings, StepFailure> {
     let (hosts, before) = (request.hosts, request.replaces);
     if let Some(unknown) = hosts.iter().find(|host| !cx.site.inventory.has_host(host)) {
         return Err(
@@ -149,21 +162,23 @@ pub(crate) async fn build_steps(
     };
     node_join.check_step_file()?;
     notes.extend(Box::pin(node_join.plan_machines(before, all)).await?);
-    let node_join = Arc::new(node_join);
-    let mut parts = steps::parts(&node_join, hosts, notes);
+    let (mut endpoint, mut packages) = (None, None);
     if node_join.is_kubesprays() {
         // With a new address, it is a new host to kubespray.
         let replaced = match before {
             Some(old) if old.former_addresses(cx).await.is_empty() => replaced,
             _ => None,
         };
-        parts.prepare = parts
-            .prepare
-            .ends_with(node_join.plan_for_kubespray(hosts, replaced, all).await?);
+        endpoint = node_join.check_for_kubespray(hosts, replaced, all).await?;
     }
     if has_own_packages(&cx.site) && !request.is_unconfirmed {
-        let packages = install_packages::plan_part(cx, hosts, &node_join.version).await?;
-        parts.prepare = packages.followed_by(parts.prepare);
+        packages = install_packages::observe(cx, hosts, &node_join.version).await?;
     }
-    Ok(parts)
+    Ok(JoinFindings {
+        context: Arc::new(node_join),
+        hosts: hosts.to_vec(),
+        notes,
+        packages,
+        endpoint,
+    })
 }

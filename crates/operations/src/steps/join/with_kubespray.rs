@@ -5,24 +5,25 @@ use crate::engine::groups;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
 use crate::facts::node;
-use crate::steps::route::move_endpoint;
+use crate::steps::route::move_endpoint::EndpointMove;
 use futures::future::join_all;
 use kopsrun_cluster::kube::Node;
+use std::sync::Arc;
 
 const COPY_INSTEAD: &str =
     "or let kopsrun copy a healthy node: remove `provisioner` for the new host";
 
 impl JoinContext {
-    /// kubespray asks the API server that `admin.conf` and `cluster-info` name. The step moves them off the one that is replaced.
+    /// kubespray asks the API server that `admin.conf` and `cluster-info` name. They have to move off the one that is replaced.
     ///
     /// # Errors
     /// kubespray would fail after the old node is gone, or do harm.
-    pub(super) async fn plan_for_kubespray(
+    pub(super) async fn check_for_kubespray(
         &self,
         hosts: &[String],
         replaced: Option<&String>,
         all: &[Node],
-    ) -> Result<Option<SharedStep>, StepFailure> {
+    ) -> Result<Option<Arc<EndpointMove>>, StepFailure> {
         let (site, host, control_plane_hosts) = (
             &self.cx.site,
             &hosts[0],
@@ -100,12 +101,13 @@ impl JoinContext {
         }
         let change = EndpointChange::away_from(site, LeavingPlane::with_all_addresses(host)).await;
         Ok(change.map(|change| {
-            move_endpoint::build_step(
-                &self.cx,
-                &self.kube,
-                (host, node::address(site, host)),
+            Arc::new(EndpointMove {
+                cx: self.cx.clone(),
+                kube: self.kube.clone(),
+                leaving: host.clone(),
+                successor: node::address(site, host),
                 change,
-            )
+            })
         }))
     }
 }

@@ -131,7 +131,7 @@ impl Operation for MemberChange {
         }))
     }
 
-    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let step = StepDefinition::once("change-etcd", CheckedChange::run)
             .title(self.title())
             .sentence("check the quorum rules again, then make the change");

@@ -6,6 +6,8 @@
 mod collect_facts;
 mod events_member;
 mod facts;
+#[cfg(test)]
+mod findings_for_tests;
 mod issue_certificates;
 mod member_settings;
 mod member_urls;
@@ -28,6 +30,7 @@ use crate::facts::etcd::etcd_service::describe_other_instances;
 use crate::facts::etcd::events;
 use crate::facts::node;
 use crate::facts::recent_backup;
+use crate::steps::host_key::UnconfirmedKey;
 use crate::steps::order::MemberParts;
 use crate::steps::update_apiservers::UpdateApiServers;
 use facts::{MembershipFacts, MembershipOrder};
@@ -36,7 +39,7 @@ use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::RunEnd;
 use membership_context::MembershipContext;
 use plan::describe_voters;
-use planned_member::{PlannedMember, choose_overrides, has_healthy_member};
+use planned_member::{CheckedMemberChange, PlannedMember, choose_overrides, has_healthy_member};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,14 +77,15 @@ impl MembershipRequest {
 /// The change of a member, ready to be run.
 pub(crate) struct MemberFindings {
     pub(crate) title: String,
-    pub(crate) parts: MemberParts,
     /// None: there is no Kubernetes, or it doesn't answer. Then only the member changes.
     pub(crate) kube: Option<KubeClient>,
-    /// The host key of the new machine is not confirmed, so only a plan is shown.
-    pub(crate) is_unconfirmed: bool,
-    /// None for the same reason.
-    context: Option<Arc<MembershipContext>>,
-    events_context: Option<Arc<MembershipContext>>,
+    /// The host key of the new machine, if it is not confirmed. Then only a plan is shown.
+    pub(crate) new_key: Option<UnconfirmedKey>,
+    /// Beside those of the changes.
+    notes: Vec<String>,
+    main: CheckedMemberChange,
+    for_events: Option<CheckedMemberChange>,
+    api_servers: Option<UpdateApiServers>,
     next: Vec<String>,
 }
 
@@ -157,75 +161,80 @@ pub(crate) async fn observe(
         template_member,
         set,
     };
-    let findings = assemble_parts(cx, options, main, for_events, mark).await?;
+    let findings = check_consequences(cx, options, main, for_events, mark).await?;
     Ok(MemberFindings { next, ..findings })
 }
 
-/// `mark`: what the cluster lock holds.
-async fn assemble_parts(
+/// Finds out whether the API servers have to follow, and checks the step files. `mark`: what the cluster lock holds.
+async fn check_consequences(
     cx: &RunContext,
     options: &MembershipRequest,
     main: PlannedMember,
     for_events: Option<PlannedMember>,
     mark: String,
 ) -> Result<MemberFindings, StepFailure> {
-    let key = main.access.new_key.as_ref().map(|key| key.plan_part());
-    let is_unconfirmed = key.is_some();
-    let mut parts = MemberParts {
-        opening: PlanPart::from_notes(main.plan.notes.clone()).followed_by(key.unwrap_or_default()),
-        is_voter: main.plan.new.as_ref().is_some_and(|new| !new.learner),
-        ..MemberParts::default()
-    };
+    let (new_key, mut notes) = (main.access.new_key.clone(), Vec::new());
     let kube = node::open_if_there(&cx.site).await.unwrap_or_else(|why| {
-        parts.opening.notes.push(format!(
+        notes.push(format!(
             "Kubernetes doesn't answer, so its steps are skipped ({why}); when it answers again: kopsrun add-node {}",
             options.target_host()
         ));
         None
     });
     let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
-    if kube.is_some() && (may_move || options.with.is_some() || options.adds) {
-        let servers = UpdateApiServers {
-            cx: cx.clone(),
-            etcd: Arc::clone(&main.access.etcd),
-            events: for_events.as_ref().map(|one| Arc::clone(&one.access.etcd)),
-            without: options.with.as_ref().map(|_| options.node.clone()),
-            with: options.with.clone(),
-        };
-        parts.api_servers = PlanPart::from_steps([servers.step()]);
-    }
-    let (change, context) = main.build_steps(options, Some(mark));
-    parts.change = change;
-    let events_context = for_events.and_then(|planned| {
-        let notes = PlanPart::from_notes(planned.plan.notes.clone());
-        let (change, context) = planned.build_steps(options, None);
-        parts.events = events::label_part(notes.followed_by(change));
-        context
+    let has_new_address = may_move || options.with.is_some() || options.adds;
+    let api_servers = (kube.is_some() && has_new_address).then(|| UpdateApiServers {
+        cx: cx.clone(),
+        etcd: Arc::clone(&main.access.etcd),
+        events: for_events.as_ref().map(|one| Arc::clone(&one.access.etcd)),
+        without: options.with.as_ref().map(|_| options.node.clone()),
+        with: options.with.clone(),
     });
-    if context.is_none() && !cx.mode.plan_only {
+    let main = main.into_change(options, Some(mark));
+    let for_events = for_events.map(|planned| planned.into_change(options, None));
+    if main.context.is_none() && !cx.mode.plan_only {
         return Err(StepFailure::new(format!(
             "{} is not connected",
             options.target_host()
         )));
     }
-    for context in context.iter().chain(&events_context) {
+    let changes = std::iter::once(&main).chain(&for_events);
+    for context in changes.filter_map(|change| change.context.as_ref()) {
         context.check_step_file().await?;
     }
     Ok(MemberFindings {
         title: title(options),
-        parts,
         kube,
-        is_unconfirmed,
-        context,
-        events_context,
+        new_key,
+        notes,
+        main,
+        for_events,
+        api_servers,
         next: Vec::new(),
     })
 }
 
 impl MemberFindings {
+    pub(crate) fn plan_parts(&self) -> MemberParts {
+        let plan = &self.main.plan;
+        let key = self.new_key.as_ref().map(UnconfirmedKey::plan_part);
+        let events = self.for_events.as_ref().map(|change| {
+            PlanPart::from_notes(change.plan.notes.clone()).followed_by(change.plan_part())
+        });
+        MemberParts {
+            opening: PlanPart::from_notes(plan.notes.clone())
+                .followed_by(key.unwrap_or_default())
+                .followed_by(PlanPart::from_notes(self.notes.clone())),
+            change: self.main.plan_part(),
+            is_voter: plan.new.as_ref().is_some_and(|new| !new.learner),
+            events: events::label_part(events.unwrap_or_default()),
+            api_servers: PlanPart::from_steps(self.api_servers.clone().map(UpdateApiServers::step)),
+        }
+    }
+
     pub(crate) async fn report(&self, cx: &RunContext, mut ended: StepsEnd) -> OperationReport {
         let mut verified = String::new();
-        if let Some(context) = &self.context {
+        if let Some(context) = &self.main.context {
             if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
                 failure.hints.push(describe_state(context).await);
             }
@@ -234,7 +243,10 @@ impl MemberFindings {
             }
             verified = context.verified.get().cloned().unwrap_or_default();
         }
-        if let Some(events) = &self.events_context
+        if let Some(events) = self
+            .for_events
+            .as_ref()
+            .and_then(|change| change.context.as_ref())
             && events.verified.get().is_some()
         {
             verified = format!("{verified}; {} healthy voters for events", events.voters);
@@ -268,10 +280,12 @@ fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<Strin
 
 fn title(options: &MembershipRequest) -> String {
     let (node, target) = (&options.node, options.target_host());
-    match target == node {
-        true if options.adds => format!("Add {node} as an etcd member"),
-        true => format!("Replace the etcd member of {node}"),
-        false => format!("Replace the etcd member of {node} with one on {target}"),
+    if target != node {
+        format!("Replace the etcd member of {node} with one on {target}")
+    } else if options.adds {
+        format!("Add {node} as an etcd member")
+    } else {
+        format!("Replace the etcd member of {node}")
     }
 }
 

@@ -1,10 +1,11 @@
 //! The change of one member, from its plan to steps that can be run.
 
 use super::collect_facts::ClusterAccess;
-use super::facts::{CertificateSource, MembershipFacts};
+use super::facts::{CertificateSource, MembershipFacts, MembershipIntent};
 use super::membership_context::{MembershipContext, TemplateMember};
 use super::plan::{MembershipOverrides, MembershipPlan};
 use super::{MembershipRequest, intent_file, steps};
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{PlanPart, RunContext};
 use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
 use kopsrun_backup::BackupSet;
@@ -52,37 +53,19 @@ impl PlannedMember {
         })
     }
 
-    /// No context: the new machine isn't connected, so the steps can only be shown.
-    pub(super) fn build_steps(
+    /// `mark`: what the cluster lock holds.
+    pub(super) fn into_change(
         self,
         options: &MembershipRequest,
         mark: Option<String>,
-    ) -> (PlanPart, Option<Arc<MembershipContext>>) {
+    ) -> CheckedMemberChange {
         let (facts, plan, access) = (self.facts, self.plan, self.access);
-        let names = steps::StepNames {
-            node: facts.node.host.clone(),
-            target: facts.target.host.clone(),
-            address: facts.target.peer_url.clone(),
-        };
-        let planned = plan.steps.iter().map(|one| PlannedStep {
-            done: one.done,
-            tolerance: Some(one.after),
-            ..(one.step.define)(&names).planned
-        });
-        let mut part = PlanPart {
-            planned: planned.collect(),
-            ..PlanPart::default()
-        }
-        .with_intent(
-            intent_file(&self.cx.site),
-            Some(&plan.intent(&facts).node),
-            &plan.intent(&facts),
-        );
+        let mut change = CheckedMemberChange::new(&self.cx.site, &facts, plan.clone());
         let Some(remote) = access.remotes.get(options.target_host()).cloned() else {
-            return (part, None);
+            return change;
         };
         let old_remote = access.remotes.get(&options.node);
-        let member_change = Arc::new(MembershipContext {
+        change.context = Some(Arc::new(MembershipContext {
             cx: self.cx,
             etcd: Arc::clone(&access.etcd),
             branch: plan.branch,
@@ -97,11 +80,51 @@ impl PlannedMember {
             set: self.set,
             mark,
             verified: std::sync::OnceLock::new(),
-        });
-        let steps = plan.steps.iter().map(|one| (one.step.define)(&names));
-        part.steps = steps
-            .map(|step| step.bind_context(&member_change))
-            .collect();
-        (part, Some(member_change))
+        }));
+        change
+    }
+}
+
+/// A change that the quorum rules allow.
+pub(super) struct CheckedMemberChange {
+    names: steps::StepNames,
+    pub(super) plan: MembershipPlan,
+    /// With the name of its file.
+    intent: (&'static str, MembershipIntent),
+    /// None: the new machine isn't connected, so the steps can only be shown.
+    pub(super) context: Option<Arc<MembershipContext>>,
+}
+
+impl CheckedMemberChange {
+    pub(super) fn new(site: &ClusterSite, facts: &MembershipFacts, plan: MembershipPlan) -> Self {
+        Self {
+            names: steps::StepNames {
+                node: facts.node.host.clone(),
+                target: facts.target.host.clone(),
+                address: facts.target.peer_url.clone(),
+            },
+            intent: (intent_file(site), plan.intent(facts)),
+            plan,
+            context: None,
+        }
+    }
+
+    pub(super) fn plan_part(&self) -> PlanPart {
+        let mut part = PlanPart::default();
+        for one in &self.plan.steps {
+            let step = (one.step.define)(&self.names);
+            part.planned.push(PlannedStep {
+                done: one.done,
+                tolerance: Some(one.after),
+                ..step.planned.clone()
+            });
+            part.steps.extend(
+                self.context
+                    .as_ref()
+                    .map(|context| step.bind_context(context)),
+            );
+        }
+        let (file, intent) = &self.intent;
+        part.with_intent(file, Some(&intent.node), intent)
     }
 }

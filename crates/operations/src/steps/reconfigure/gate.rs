@@ -130,3 +130,37 @@ fn find_etcd_obstacle(
         )
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::view_of;
+
+    /// `health`: a `+` or `-` for each member. The first one restarts.
+    fn may_restart(health: &str, rule: GateRule) -> bool {
+        let view = view_of(health);
+        find_etcd_obstacle(&view, view.by_id(1), rule).is_none()
+    }
+
+    /// k0sctl goes from controller to controller when their API servers answer, and doesn't look at etcd.
+    #[test]
+    fn k0sctl_upgrades_a_controller_while_etcd_bears_no_loss() {
+        for health in ["+++", "++++-", "+", "-++"] {
+            assert!(may_restart(health, GateRule::KeepServing), "{health}");
+        }
+        for health in ["++-", "++", "+++--"] {
+            assert!(!may_restart(health, GateRule::KeepServing), "{health}");
+        }
+    }
+
+    #[test]
+    fn new_etcd_version_needs_all_other_members() {
+        let rule = GateRule::AllMembersHealthy(1);
+        assert!(
+            ["+++", "-++", "++"]
+                .iter()
+                .all(|health| may_restart(health, rule))
+        );
+        assert!(!may_restart("++++-", rule));
+    }
+}

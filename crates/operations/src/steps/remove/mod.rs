@@ -4,6 +4,8 @@
 //! kubelet can't come back, and only then the node's object goes. Until then everything can be taken back.
 
 mod etcd_membership;
+#[cfg(test)]
+mod findings_for_tests;
 mod plan;
 mod remove_context;
 mod steps;
@@ -27,8 +29,7 @@ use crate::steps::drain::{self, capacity};
 use crate::steps::maintenance_cordon;
 use crate::steps::membership::remove_member;
 use crate::steps::route::balancers::UpdateBalancers;
-use crate::steps::route::keepalived_peers;
-use crate::steps::route::move_endpoint;
+use crate::steps::route::{self, RouteFindings};
 use crate::steps::update_apiservers::UpdateApiServers;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -91,12 +92,35 @@ pub(crate) struct RemoveContext {
     mark: String,
 }
 
-/// The steps by which the node leaves, and its name in Kubernetes.
-pub(crate) async fn build_steps(
+/// A node that may leave.
+pub(crate) struct RemoveFindings {
+    facts: RemoveFacts,
+    /// As they count for this machine.
+    options: RemoveOptions,
+    /// Beside those that follow from `facts`.
+    notes: Vec<String>,
+    context: Arc<RemoveContext>,
+    for_events: Option<Arc<etcd_membership::EventsMembership>>,
+    routes: RouteFindings,
+}
+
+impl RemoveFindings {
+    /// In Kubernetes.
+    pub(crate) fn node_name(&self) -> &str {
+        &self.facts.node
+    }
+
+    pub(crate) fn kube(&self) -> &KubeClient {
+        &self.context.kube
+    }
+}
+
+/// Reads the node, its pods and its machine, and refuses where it may not leave.
+pub(crate) async fn observe(
     cx: &RunContext,
     options: &RemoveOptions,
     kube: &KubeClient,
-) -> Result<(PlanPart, String), StepFailure> {
+) -> Result<RemoveFindings, StepFailure> {
     let nodes = kube.nodes().await?;
     let mut options = options.clone();
     // Named as Kubernetes calls it.
@@ -106,20 +130,20 @@ pub(crate) async fn build_steps(
         options.node = host;
     }
     let (facts, remote, membership) = collect_facts(&cx.site, &options, kube, &nodes).await?;
-    let mut plan = plan::plan(&facts, &options)?;
+    plan::check_rules(&facts, &options)?;
+    let mut notes = Vec::new();
     if facts.membership.is_some()
         && !facts.machine_is_gone()
         && let Some(limit) = options.backup_age
     {
         let set = recent_backup::require_recent_backup(&cx.site, limit).await?;
-        plan.notes
-            .push(format!("the backup {set} is recent and verified"));
+        notes.push(format!("the backup {set} is recent and verified"));
     }
     if options.goal == RemoveGoal::Remove
         && let Some(finalizers) = node::find(&cx.site, &nodes, &options.node)
             .and_then(|node| node.metadata.finalizers.as_ref())
     {
-        plan.notes.push(format!(
+        notes.push(format!(
             "deleting the node will wait for its finalizers: {}",
             finalizers.join(", ")
         ));
@@ -154,7 +178,6 @@ pub(crate) async fn build_steps(
             etcd_units = remove_context::list_etcd_units(&instances, for_events.is_some());
         }
     }
-    let node = facts.node.clone();
     let removal = Arc::new(RemoveContext {
         cx: cx.clone(),
         kube: kube.clone(),
@@ -162,65 +185,26 @@ pub(crate) async fn build_steps(
         etcd_units,
         plane: facts.plane || facts.member,
         membership,
-        drain: options.drain,
-        host: options.node,
-        node: facts.node,
+        drain: options.drain.clone(),
+        host: options.node.clone(),
+        node: facts.node.clone(),
         mark: maintenance_cordon::mark(&cx.run),
     });
     removal.check_step_file()?;
-    let servers = removal
-        .membership
-        .as_ref()
-        .map(|membership| UpdateApiServers {
-            cx: cx.clone(),
-            etcd: Arc::clone(&membership.etcd),
-            events: for_events
-                .as_ref()
-                .map(|one| Arc::clone(&one.membership.etcd)),
-            without: Some(removal.host.clone()),
-            with: None,
-        });
-    // Before its address leaves nobody may go there any more.
-    let leaves = removal.plane && options.goal == RemoveGoal::Remove && !options.replaced;
-    let balancers = leaves.then(|| UpdateBalancers {
-        cx: cx.clone(),
-        without: Some(removal.host.clone()),
-        with: None,
-        later: None,
-        former: BTreeSet::new(),
-    });
-    let (hooks, of) = (&options.hooks, (REMOVE, removal.host.as_str()));
-    let hook = |moment| hooks::step(hooks, moment, cx, of);
-    let steps = plan
-        .steps
-        .into_iter()
-        .map(|step| step.bind_context(&removal));
-    let mut steps: Vec<_> = steps.collect();
-    // The member for events leaves after the main one, and before its service is stopped.
-    let at = steps
-        .iter()
-        .position(|step| ["stop-kubelet", "delete-node"].contains(&step.id()));
-    let last_steps = steps.split_off(at.unwrap_or(steps.len()));
-    let events_step = for_events.map(|one| remove_member::step(&node).bind_context(&one));
-    let servers = servers.map(UpdateApiServers::step);
-    let balancers = balancers.map(UpdateBalancers::step);
-    let mut part = PlanPart::from_notes(plan.notes).ends_with(hook(HookMoment::Before)?);
-    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&removal.host), None);
-    if leaves {
-        peers = keepalived_peers::step(cx, leaving, None).await;
-        part = part.followed_by(move_endpoint::build_steps(cx, kube, (Some(leaving), None)).await?);
+    options.hooks.check(cx, REMOVE, &removal.host)?;
+    let mut routes = RouteFindings::default();
+    if removal.takes_address_away(&options) {
+        let leaving = LeavingPlane::with_all_addresses(&removal.host);
+        routes = route::observe(cx, kube, (Some(leaving), None)).await?;
     }
-    let part = part
-        .ends_with(balancers)
-        .followed_by(PlanPart::from_steps(steps))
-        .followed_by(events::label_part(PlanPart::from_steps(events_step)))
-        .followed_by(PlanPart::from_steps(last_steps));
-    Ok((
-        part.ends_with(servers)
-            .ends_with(peers)
-            .ends_with(hook(HookMoment::After)?),
-        node,
-    ))
+    Ok(RemoveFindings {
+        facts,
+        options,
+        notes,
+        context: removal,
+        for_events,
+        routes,
+    })
 }
 
 /// Facts, read now. Changes nothing.

@@ -1,13 +1,19 @@
 //! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
 
-use super::{RemoveContext, RemoveOptions, steps};
-use crate::engine::StepFailure;
+use super::{REMOVE, RemoveContext, RemoveFindings, RemoveOptions, steps};
+use crate::engine::hooks::{self, HookMoment};
 use crate::engine::step::StepDefinition;
+use crate::engine::{PlanPart, StepFailure};
 use crate::facts::concurrent_maintenance;
+use crate::facts::etcd::events;
 use crate::steps::membership::remove_member;
+use crate::steps::route::balancers::UpdateBalancers;
+use crate::steps::update_apiservers::UpdateApiServers;
 use crate::wording::count_of;
 use kopsrun_cluster::kube::NodeCordon;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -67,15 +73,7 @@ impl RemoveFacts {
     }
 }
 
-pub(super) struct RemovePlan {
-    pub(super) notes: Vec<String>,
-    pub(super) steps: Vec<StepDefinition<RemoveContext>>,
-}
-
-pub(super) fn plan(
-    facts: &RemoveFacts,
-    options: &RemoveOptions,
-) -> Result<RemovePlan, StepFailure> {
+pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
     let node = &facts.node;
     if options.goal == RemoveGoal::Remove {
         may_be_removed(facts, options)?;
@@ -88,6 +86,11 @@ pub(super) fn plan(
         ))
         .hint("check the nodes: kopsrun status"));
     }
+    Ok(())
+}
+
+fn list_notes(facts: &RemoveFacts) -> Vec<String> {
+    let node = &facts.node;
     let mut notes = vec![format!(
         "pods: {} to evict, {} to stay (such as DaemonSet and static pods)",
         facts.evict, facts.stay
@@ -114,32 +117,74 @@ pub(super) fn plan(
     } else if facts.other_machine {
         notes.push(format!("a different machine now has the address of {node}"));
     }
-    let (is_gone, leaves) = (facts.machine_is_gone(), options.goal == RemoveGoal::Remove);
-    if is_gone && !facts.losses.is_empty() {
+    if facts.machine_is_gone() && !facts.losses.is_empty() {
         notes.push(format!(
             "these pods are deleted too, and have no controller or lose their emptyDir data: {}",
             facts.losses.join(", ")
         ));
     }
-    let leaves_machine = leaves && facts.in_inventory && !is_gone;
-    let steps = [
-        (true, steps::cordon::step(node)),
-        (!is_gone, steps::evict_pods::step(node)),
-        (is_gone, steps::forget_pods::step(node)),
-        (leaves, steps::volumes::step(node)),
-        (
-            leaves && facts.membership.is_some(),
-            remove_member::step(node),
-        ),
-        (leaves_machine, steps::stop_kubelet::step(node)),
-        (leaves, steps::delete_node::step(node)),
-        (leaves_machine, steps::reset::step(node)),
-    ];
-    let steps = steps
-        .into_iter()
-        .filter_map(|(needed, step)| needed.then_some(step));
-    let steps = steps.collect();
-    Ok(RemovePlan { notes, steps })
+    notes
+}
+
+impl RemoveFindings {
+    /// The steps by which the node leaves.
+    pub(crate) fn plan_part(&self) -> PlanPart {
+        let (facts, removal) = (&self.facts, &self.context);
+        let (cx, node, host) = (&removal.cx, &facts.node, &removal.host);
+        let (is_gone, leaves) = (
+            facts.machine_is_gone(),
+            self.options.goal == RemoveGoal::Remove,
+        );
+        let leaves_machine = leaves && facts.in_inventory && !is_gone;
+        let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, (REMOVE, host));
+        let step = |is_needed: bool, step: StepDefinition<RemoveContext>| {
+            is_needed.then(|| step.bind_context(removal))
+        };
+        let events_member = self.for_events.as_ref();
+        let events_member = events_member.map(|one| remove_member::step(node).bind_context(one));
+        PlanPart::from_notes([list_notes(facts), self.notes.clone()].concat())
+            .followed_by(hook(HookMoment::Before))
+            // Before its address leaves nobody may go there any more.
+            .followed_by(self.routes.move_clients())
+            .ends_with(self.update_balancers().map(UpdateBalancers::step))
+            .ends_with(step(true, steps::cordon::step(node)))
+            .ends_with(step(!is_gone, steps::evict_pods::step(node)))
+            .ends_with(step(is_gone, steps::forget_pods::step(node)))
+            .ends_with(step(leaves, steps::volumes::step(node)))
+            .ends_with(step(
+                leaves && facts.membership.is_some(),
+                remove_member::step(node),
+            ))
+            .followed_by(events::label_part(PlanPart::from_steps(events_member)))
+            .ends_with(step(leaves_machine, steps::stop_kubelet::step(node)))
+            .ends_with(step(leaves, steps::delete_node::step(node)))
+            .ends_with(step(leaves_machine, steps::reset::step(node)))
+            .ends_with(self.update_api_servers().map(UpdateApiServers::step))
+            .followed_by(self.routes.update_keepalived())
+            .followed_by(hook(HookMoment::After))
+    }
+
+    fn update_balancers(&self) -> Option<UpdateBalancers> {
+        self.context
+            .takes_address_away(&self.options)
+            .then(|| UpdateBalancers {
+                cx: self.context.cx.clone(),
+                without: Some(self.context.host.clone()),
+                with: None,
+                later: None,
+                former: BTreeSet::new(),
+            })
+    }
+
+    fn update_api_servers(&self) -> Option<UpdateApiServers> {
+        Some(UpdateApiServers {
+            cx: self.context.cx.clone(),
+            etcd: Arc::clone(&self.context.membership.as_ref()?.etcd),
+            events: (self.for_events.as_ref()).map(|one| Arc::clone(&one.membership.etcd)),
+            without: Some(self.context.host.clone()),
+            with: None,
+        })
+    }
 }
 
 fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {

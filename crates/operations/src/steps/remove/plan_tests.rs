@@ -1,15 +1,9 @@
 use super::*;
 
+use crate::test_cluster::TestCluster;
+
 fn worker() -> RemoveFacts {
-    RemoveFacts {
-        node: "node4".to_owned(),
-        there: true,
-        ready: "True".to_owned(),
-        in_inventory: true,
-        others_take_pods: 2,
-        evict: 3,
-        ..RemoveFacts::default()
-    }
+    RemoveFacts::for_test("node4")
 }
 
 fn remove() -> RemoveOptions {
@@ -19,13 +13,18 @@ fn remove() -> RemoveOptions {
     }
 }
 
+fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<PlanPart, StepFailure> {
+    check_rules(facts, options)?;
+    Ok(RemoveFindings::for_test(&TestCluster::new(), facts.clone(), options.clone()).plan_part())
+}
+
 fn refused(facts: &RemoveFacts, options: &RemoveOptions) -> String {
     plan(facts, options).err().expect("refused").message
 }
 
 fn steps(facts: &RemoveFacts, options: &RemoveOptions) -> Vec<String> {
-    let steps = plan(facts, options).expect("a plan").steps;
-    steps.into_iter().map(|step| step.planned.id).collect()
+    let steps = plan(facts, options).expect("a plan").planned;
+    steps.into_iter().map(|step| step.id).collect()
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What several steps need.
 
-use super::RemoveContext;
+use super::{RemoveContext, RemoveGoal, RemoveOptions};
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::events;
@@ -37,6 +37,11 @@ pub(super) fn list_etcd_units(instances: &EtcdInstances, with_events: bool) -> V
 }
 
 impl RemoveContext {
+    /// Clients must stop using the host's address. A replacement looks after that itself.
+    pub(super) fn takes_address_away(&self, options: &RemoveOptions) -> bool {
+        self.plane && options.goal == RemoveGoal::Remove && !options.replaced
+    }
+
     fn parts(&self) -> StepFileRun<'_> {
         self.cx.step_file(STEP_FILE)
     }

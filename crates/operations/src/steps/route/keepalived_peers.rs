@@ -20,7 +20,7 @@ const FILE: &str = "/etc/keepalived/keepalived.conf";
 /// Is there from before the file changes until keepalived has read it, for a run that is killed in between.
 const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
 
-struct PeerChange {
+pub(super) struct PeerChange {
     cx: RunContext,
     /// Its own settings stay as they are.
     leaving: String,
@@ -30,31 +30,16 @@ struct PeerChange {
     successor: Option<String>,
 }
 
-/// None: no node names the one that leaves.
-pub(crate) async fn step(
-    cx: &RunContext,
-    leaving: LeavingPlane<'_>,
-    coming: Option<&str>,
-) -> Option<SharedStep> {
-    let site = &cx.site;
-    let change = PeerChange {
-        cx: cx.clone(),
-        leaving: leaving.host.to_owned(),
-        is_old_machine: leaving.former.is_empty(),
-        old: leaving.names(site),
-        successor: coming.and_then(|host| node::address(site, host)),
-    };
-    (!change.outdated_files().await.is_empty()).then(|| {
-        StepDefinition::new("keepalived-peers", check, run)
-            .title(format!("Remove {} from the keepalived peers", change.leaving))
-            .sentence("stop keepalived on it, then update unicast_peer on the other control-plane nodes, one at a time")
-            .bind_context(&Arc::new(change))
-    })
+pub(super) fn step(change: &Arc<PeerChange>) -> SharedStep {
+    StepDefinition::new("keepalived-peers", check, run)
+        .title(format!("Remove {} from the keepalived peers", change.leaving))
+        .sentence("stop keepalived on it, then update unicast_peer on the other control-plane nodes, one at a time")
+        .bind_context(change)
 }
 
 async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
-        change.outdated_files().await.is_empty(),
+        !change.is_needed().await,
         "peer lists are up to date",
     ))
 }
@@ -79,6 +64,21 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
 }
 
 impl PeerChange {
+    pub(super) fn new(cx: &RunContext, leaving: LeavingPlane<'_>, coming: Option<&str>) -> Self {
+        Self {
+            cx: cx.clone(),
+            leaving: leaving.host.to_owned(),
+            is_old_machine: leaving.former.is_empty(),
+            old: leaving.names(&cx.site),
+            successor: coming.and_then(|host| node::address(&cx.site, host)),
+        }
+    }
+
+    /// A node names the one that leaves.
+    pub(super) async fn is_needed(&self) -> bool {
+        !self.outdated_files().await.is_empty()
+    }
+
     /// With the text that each should have.
     async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
         let mut hosts = groups::control_plane_hosts(&self.cx.site);

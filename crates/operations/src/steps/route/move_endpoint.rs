@@ -40,188 +40,23 @@ fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
         || component.kind != ComponentKind::Etcd && path.ends_with(&format!("{name}.conf"))
 }
 
-struct EndpointMove {
-    cx: RunContext,
-    kube: KubeClient,
-    leaving: String,
-    /// The address of the host that comes instead.
-    successor: Option<String>,
-    change: EndpointChange,
+pub(crate) struct EndpointMove {
+    pub(crate) cx: RunContext,
+    pub(crate) kube: KubeClient,
+    pub(crate) leaving: String,
+    /// The address of the host that comes instead, which may be the same.
+    pub(crate) successor: Option<String>,
+    pub(crate) change: EndpointChange,
 }
 
-/// What people have to change when a control-plane node leaves or comes, and the steps that change the rest.
-///
-/// # Errors
-/// A node would lose the last address that it knows.
-pub(crate) async fn build_steps(
-    cx: &RunContext,
-    kube: &KubeClient,
-    (leaving, coming): (Option<LeavingPlane<'_>>, Option<&str>),
-) -> Result<PlanPart, StepFailure> {
-    let (routes, closed) = read_all(&cx.site, leaving.map(|plane| plane.host)).await;
-    let mut notes = Vec::new();
-    let successor = coming.and_then(|host| node::address(&cx.site, host));
-    let old = leaving
-        .map(|plane| plane.names(&cx.site))
-        .unwrap_or_default();
-    let gone = leaving.and_then(|plane| {
-        let former = plane.former.first().cloned();
-        former.or_else(|| node::address(&cx.site, plane.host))
-    });
-    for balancer in foreign_balancers(&cx.site, &routes, &old) {
-        if let Some(address) = &gone {
-            notes.push(format!(
-                "remove {address} from {balancer} yourself, or with --before-node"
-            ));
-        }
-        if let Some(address) = &successor {
-            notes.push(format!(
-                "add {address} to {balancer} yourself, or with --after-node"
-            ));
-        }
-    }
-    let Some(plane) = leaving else {
-        return Ok(PlanPart::from_notes(notes));
-    };
-    let (leaving, change) = (plane.host, EndpointChange::away_from(&cx.site, plane).await);
-    if let Some(why) = cut_off(&cx.site, kube, plane, &routes, change.is_some()).await? {
-        // With an API server that is dead, nobody has anything left to lose.
-        if api::answers(&cx.site, leaving).await {
-            return Err(why);
-        }
-        notes.push(format!("{}: {}", why.message, why.hints.join("; ")));
-    }
-    if !closed.is_empty() {
-        notes.push(format!(
-            "these unreachable hosts may keep using the address of {leaving}: {}",
-            closed.join(", ")
-        ));
-    }
-    let step = change.map(|change| build_step(cx, kube, (leaving, successor), change));
-    let hand_over = if plane.former.is_empty() {
-        virtual_address::step(cx, leaving, routes).await?
-    } else {
-        // The machine that has its name is the successor.
-        None
-    };
-    Ok(PlanPart::from_notes(notes)
-        .ends_with(hand_over)
-        .ends_with(step))
-}
-
-/// `successor`: the address of the host that comes instead, which may be the same.
-pub(crate) fn build_step(
-    cx: &RunContext,
-    kube: &KubeClient,
-    (leaving, successor): (&str, Option<String>),
-    change: EndpointChange,
-) -> SharedStep {
-    let sentence = format!(
-        "change kubeconfigs and ConfigMaps from {leaving} to {}, one node at a time",
-        change.new
-    );
-    let handover = EndpointMove {
-        cx: cx.clone(),
-        kube: kube.clone(),
-        leaving: leaving.to_owned(),
-        successor,
-        change,
-    };
+pub(crate) fn step(handover: &Arc<EndpointMove>) -> SharedStep {
+    let (leaving, new) = (&handover.leaving, &handover.change.new);
     StepDefinition::new("api-endpoint", check, run)
         .title(format!("Move API clients off {leaving}"))
-        .sentence(sentence)
-        .bind_context(&Arc::new(handover))
-}
-
-/// Those that nodes use and kopsrun can't change. An `old` name of the node that leaves is none.
-fn foreign_balancers(
-    site: &ClusterSite,
-    routes: &[NodeRoute],
-    old: &BTreeSet<String>,
-) -> Vec<String> {
-    let mut balancers = Vec::new();
-    if (routes.iter()).any(|route| route.is_external(site) && !route.targets.is_subset(old)) {
-        balancers.push("the external load balancer".to_owned());
-    }
-    let hosts: Vec<&str> = routes
-        .iter()
-        .filter(|route| route.has_unknown_balancer(site))
-        .map(|route| route.remote.name.as_str())
-        .collect();
-    if !hosts.is_empty() {
-        balancers.push(format!("the local load balancer on {}", hosts.join(", ")));
-    }
-    balancers
-}
-
-/// Who would be left without an API server.
-async fn cut_off(
-    site: &ClusterSite,
-    kube: &KubeClient,
-    plane: LeavingPlane<'_>,
-    routes: &[NodeRoute],
-    can_move: bool,
-) -> Result<Option<StepFailure>, StepFailure> {
-    let (leaving, old) = (plane.host, plane.names(site));
-    if node::address(site, leaving).is_none() && routes.iter().any(|route| route.is_external(site))
-    {
-        return Ok(Some(
-            StepFailure::new(format!(
-                "nodes may depend on {leaving}, but its IP address is not in the inventory"
-            ))
-            .hint("set `ip` for all control-plane nodes"),
-        ));
-    }
-    for route in routes.iter().filter(|route| !route.has_balancer) {
-        let Some((host, _)) = &route.kubelet else {
-            continue;
-        };
-        let only = StepFailure::new(format!(
-            "{} reaches the API server only at {host}, which is {leaving}",
-            route.remote.name
-        ));
-        if old.contains(host) && !can_move {
-            return Ok(Some(
-                only.hint("first add a control-plane node: kopsrun add-node NODE"),
-            ));
-        }
-        if !old.contains(host) && !route.targets.is_empty() && route.targets.is_subset(&old) {
-            return Ok(Some(only.hint(format!(
-                "make {host} resolve to another control-plane node"
-            ))));
-        }
-    }
-    let endpoint = cluster_endpoint(kube).await?;
-    if !endpoint
-        .as_deref()
-        .and_then(host_and_port)
-        .is_some_and(|(host, _)| old.contains(&host))
-        || routes.iter().any(|route| route.has_balancer)
-    {
-        return Ok(None);
-    }
-    let nodes = kube.nodes().await?;
-    let hosts = routes
-        .iter()
-        .map(|route| route.remote.name.as_str())
-        .chain([leaving]);
-    let read: BTreeSet<&str> = hosts
-        .filter_map(|host| node::find(site, &nodes, host))
-        .map(node::name)
-        .collect();
-    let unread = nodes
-        .iter()
-        .filter(|node| kube::is_ready(node))
-        .map(node::name)
-        .find(|name| !read.contains(name));
-    Ok(unread.map(|name| {
-        StepFailure::new(format!(
-            "{leaving} is the cluster's API endpoint, and kopsrun can't update the kubeconfig on {name}"
+        .sentence(format!(
+            "change kubeconfigs and ConfigMaps from {leaving} to {new}, one node at a time"
         ))
-        .hint(format!(
-            "add {name} to the group kube_node, and make it reachable over SSH"
-        ))
-    }))
+        .bind_context(handover)
 }
 
 impl EndpointMove {

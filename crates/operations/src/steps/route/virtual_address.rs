@@ -24,19 +24,19 @@ elif [ -e /etc/keepalived/keepalived.conf ] || ls kube-vip.y*ml.stopped >/dev/nu
 /// Pause and limit. kube-vip's lease lasts 15 s, VRRP takes 4.
 const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-struct AddressHandOver {
-    leaving: RemoteHost,
+pub(super) struct AddressHandOver {
+    pub(super) leaving: RemoteHost,
     /// Nodes that ask at an address which is no node's own.
-    clients: Vec<NodeRoute>,
-    cx: RunContext,
+    pub(super) clients: Vec<NodeRoute>,
+    pub(super) cx: RunContext,
 }
 
 /// None: it carries no such address, or is dead.
-pub(crate) async fn step(
+pub(super) async fn observe(
     cx: &RunContext,
     leaving: &str,
     mut clients: Vec<NodeRoute>,
-) -> Result<Option<SharedStep>, StepFailure> {
+) -> Result<Option<Arc<AddressHandOver>>, StepFailure> {
     clients.retain(|route| route.is_external(&cx.site));
     if clients.is_empty() {
         return Ok(None);
@@ -47,16 +47,19 @@ pub(crate) async fn step(
     if remote.script(READ).await?.is_empty() {
         return Ok(None);
     }
-    let handover = AddressHandOver {
+    Ok(Some(Arc::new(AddressHandOver {
         cx: cx.clone(),
         leaving: remote,
         clients,
-    };
-    let step = StepDefinition::new("virtual-address", check, run)
-        .title(format!("Move the virtual IP off {leaving}"))
+    })))
+}
+
+pub(super) fn step(handover: &Arc<AddressHandOver>) -> SharedStep {
+    StepDefinition::new("virtual-address", check, run)
+        .title(format!("Move the virtual IP off {}", handover.leaving.name))
         .sentence("stop keepalived or kube-vip on it, and wait until another node takes over")
-        .undo(undo);
-    Ok(Some(step.bind_context(&Arc::new(handover))))
+        .undo(undo)
+        .bind_context(handover)
 }
 
 async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {

@@ -5,29 +5,34 @@ mod prepare_machine;
 mod prove_machine;
 mod start_kubelet;
 
-use super::join_context::{JoinContext, NewNode};
+use super::JoinFindings;
+use super::join_context::NewNode;
 use crate::engine::PlanPart;
 use crate::steps::order::NodeParts;
+use crate::steps::route::move_endpoint;
 use std::sync::Arc;
 
-pub(super) fn parts(
-    node_join: &Arc<JoinContext>,
-    hosts: &[String],
-    notes: Vec<String>,
-) -> NodeParts {
-    let count = hosts.len();
-    let join = |id: &str, range| join::step(id, hosts, (Arc::clone(node_join), range));
-    let first = hosts
-        .first()
-        .map(|host| join(&format!("join-{host}"), 0..1));
-    let others = (count > 1).then(|| join("join-others", 1..count));
-    let kubelet =
-        (node_join.plane && node_join.peer.etcd_pod).then(|| start_kubelet::step(node_join, hosts));
-    NodeParts {
-        prepare: PlanPart::new(notes, vec![prepare_machine::step(node_join, hosts)]),
-        start_kubelet: PlanPart::from_steps(kubelet),
-        admit: PlanPart::from_steps(first.into_iter().chain(others)),
-        ..NodeParts::default()
+impl JoinFindings {
+    /// The steps by which the hosts become nodes. The cluster notices nothing of the first ones.
+    pub(crate) fn plan_parts(&self) -> NodeParts {
+        let (node_join, hosts) = (&self.context, &self.hosts);
+        let join = |id: &str, range| join::step(id, hosts, (Arc::clone(node_join), range));
+        let first = hosts
+            .first()
+            .map(|host| join(&format!("join-{host}"), 0..1));
+        let others = (hosts.len() > 1).then(|| join("join-others", 1..hosts.len()));
+        let runs_etcd = node_join.plane && node_join.peer.etcd_pod;
+        NodeParts {
+            prepare: PlanPart::from_notes(self.notes.clone())
+                .ends_with(self.packages.as_ref().map(|packages| packages.step()))
+                .ends_with(Some(prepare_machine::step(node_join, hosts)))
+                .ends_with(self.endpoint.as_ref().map(move_endpoint::step)),
+            start_kubelet: PlanPart::from_steps(
+                runs_etcd.then(|| start_kubelet::step(node_join, hosts)),
+            ),
+            admit: PlanPart::from_steps(first.into_iter().chain(others)),
+            ..NodeParts::default()
+        }
     }
 }
 

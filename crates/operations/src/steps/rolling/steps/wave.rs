@@ -27,13 +27,13 @@ struct NodeWave {
     half_way: Mutex<BTreeMap<String, NodeProgress>>,
 }
 
-/// `what` happens between drain and uncordon. What is wrong with the hooks is found now.
+/// `what` happens between drain and uncordon.
 pub(crate) fn step(
     rollout: &Arc<RollingContext>,
     targets: Vec<RollingTarget>,
     title: String,
     what: &str,
-) -> Result<SharedStep, StepFailure> {
+) -> SharedStep {
     let names = names(&targets);
     let sentence = if targets.iter().any(|target| target.is_node) {
         format!(
@@ -54,16 +54,12 @@ pub(crate) fn step(
         targets,
         half_way: Mutex::default(),
     };
-    if let Some(first) = wave.targets.first() {
-        let hooks = &rollout.options.hooks;
-        hooks.check(&rollout.cx, wave.hook_variables(first))?;
-    }
-    Ok(StepDefinition::new(&wave.id, check, run)
+    StepDefinition::new(&wave.id, check, run)
         .title(title)
         .sentence(sentence)
         .undo(undo)
         .undo_only_if(|wave| !wave.lock_progress().is_empty())
-        .bind_context(&Arc::new(wave)))
+        .bind_context(&Arc::new(wave))
 }
 
 impl RollingContext {

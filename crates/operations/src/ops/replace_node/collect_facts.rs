@@ -1,13 +1,14 @@
-//! The node of Kubernetes around the member, or without one: the old one leaves, and the machine at its address, or another, joins
-//! in its place with its labels and taints.
+//! The old node, the machine that takes its place, and who uses its API server. Changes nothing.
 
-use super::{NewMachine, ReplaceOptions};
+use super::{COMMAND, NewMachine, NodeReplacement, ReplaceOptions, is_plane_host};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::node;
-use crate::steps::order::{NodeParts, NodePlacement};
-use crate::steps::{join, remove};
+use crate::steps::join::ReplacedNode;
+use crate::steps::order::NodePlacement;
+use crate::steps::{join, remove, route};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
 use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
@@ -17,26 +18,57 @@ use std::time::Duration;
 const SILENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The steps by which the old node leaves and the new one joins.
-pub(super) async fn build_steps(
+impl ReplaceOptions {
+    pub(crate) async fn observe_node(
+        &self,
+        cx: &RunContext,
+        kube: &KubeClient,
+        machine: NewMachine,
+    ) -> Result<NodeReplacement, StepFailure> {
+        let (old, new) = self.hosts();
+        let all = kube.nodes().await?;
+        let before =
+            join::state_before_replacement(cx, old, node::find(&cx.site, &all, old)).await?;
+        let is_plane = is_plane_host(&cx.site, old);
+        let mut former = BTreeSet::new();
+        if is_plane && old == new {
+            former = before.former_addresses(cx).await;
+        }
+        let observe = observe_machines(cx, self, machine, kube, (all, before, &former));
+        let mut found = Box::pin(observe).await?;
+        self.hooks.check(cx, COMMAND, new)?;
+        if is_plane {
+            found.is_old_machine_off =
+                self.hooks.before.is_some() && cx.site.host(old).await.is_err();
+            let moves = old != new || !former.is_empty();
+            let leaving = moves.then_some(LeavingPlane {
+                host: old,
+                former: &former,
+            });
+            found.routes = route::observe(cx, kube, (leaving, moves.then_some(new))).await?;
+        }
+        Ok(NodeReplacement { former, ..found })
+    }
+}
+
+/// Whether the old node may leave and the new one may join. `former`: addresses that the node had, and its new machine lacks.
+async fn observe_machines(
     cx: &RunContext,
     options: &ReplaceOptions,
     machine: NewMachine,
     kube: &KubeClient,
-    former: &BTreeSet<String>,
-) -> Result<NodeParts, StepFailure> {
+    (mut all, before, former): (Vec<Node>, ReplacedNode, &BTreeSet<String>),
+) -> Result<NodeReplacement, StepFailure> {
     let (member, is_unconfirmed) = (machine.has_member, machine.is_unconfirmed);
-    let mut all = kube.nodes().await?;
     let now = node::find(&cx.site, &all, &options.node).cloned();
     let now = now.as_ref();
-    let before = join::state_before_replacement(cx, &options.node, now).await?;
     let is_meant = |host| join::is_meant_as_node(&cx.site, &all, host);
     if member
         && before.uid.is_empty()
         && !is_meant(&options.node)
         && !is_meant(options.target_host())
     {
-        return Ok(NodeParts::default());
+        return Ok(NodeReplacement::default());
     }
     // An earlier run may have brought the new one in already.
     let old = now.filter(|node| node.metadata.uid.as_deref() == Some(before.uid.as_str()));
@@ -52,7 +84,7 @@ pub(super) async fn build_steps(
                 .hooks
                 .before
                 .clone()
-                .filter(|_| !options.hook_comes_first(&cx.site)),
+                .filter(|_| !is_plane_host(&cx.site, &options.node)),
             ..HookFiles::default()
         },
         replaced: true,
@@ -70,18 +102,19 @@ pub(super) async fn build_steps(
         && !before.uid.is_empty()
         && (target != options.node || options.in_place && !member);
     let leaves = old.is_some() || unfinished && cx.site.host(&options.node).await.is_ok();
-    let build_leave = async || {
-        let mut part = PlanPart::default();
+    let observe_leave = async || {
         if leaves {
-            part = remove::build_steps(cx, &leaving, kube).await?.0;
+            remove::observe(cx, &leaving, kube).await.map(Some)
+        } else {
+            Ok(None)
         }
-        Ok::<_, StepFailure>(before.add_as_intent(part))
     };
     if target != options.node {
-        let joining = join::build_steps(cx, request, &all, kube).await?;
-        return Ok(NodeParts {
-            leave: build_leave().await?,
-            ..joining
+        return Ok(NodeReplacement {
+            join: Some(join::observe(cx, request, &all, kube).await?),
+            leave: observe_leave().await?,
+            before: Some(before.clone()),
+            ..NodeReplacement::default()
         });
     }
     let same = match old {
@@ -97,7 +130,7 @@ pub(super) async fn build_steps(
     }
     // Its kubelet runs the member, or stands beside it: to begin anew with it would end the new member.
     if same && member {
-        return Ok(NodeParts::default());
+        return Ok(NodeReplacement::default());
     }
     let mut joining = None;
     if let Some(old) = old {
@@ -116,24 +149,26 @@ pub(super) async fn build_steps(
         if !same && !is_unreachable(old) && !is_unconfirmed {
             // The new machine is judged as if the wait were over, so that a refusal comes at once.
             forget_conditions(&mut all, node::name(old));
-            joining = Some(join::build_steps(cx, request, &all, kube).await?);
+            joining = Some(join::observe(cx, request, &all, kube).await?);
             wait_until_unreachable(cx, kube, node::name(old)).await?;
         }
     }
-    let leave = build_leave().await?;
+    let leave = observe_leave().await?;
     let joining = match joining {
         Some(joining) => joining,
-        None => join::build_steps(cx, request, &all, kube).await?,
+        None => join::observe(cx, request, &all, kube).await?,
     };
     let placement = if same || options.in_place {
         NodePlacement::SameMachine
     } else {
         NodePlacement::NewMachine
     };
-    Ok(NodeParts {
+    Ok(NodeReplacement {
         placement,
+        join: Some(joining),
         leave,
-        ..joining
+        before: Some(before.clone()),
+        ..NodeReplacement::default()
     })
 }
 

@@ -1,0 +1,65 @@
+//! The steps for the Kubernetes node: the old one leaves, and the new one joins with its labels and taints. `steps::order` has their order.
+
+use super::{COMMAND, NodeReplacement, ReplaceOptions, is_plane_host};
+use crate::engine::hooks::{self, HookFiles, HookMoment};
+use crate::engine::{PlanPart, RunContext};
+use crate::steps::join::JoinFindings;
+use crate::steps::order::NodeParts;
+use crate::steps::remove::RemoveFindings;
+use crate::steps::route::balancers::UpdateBalancers;
+use std::collections::BTreeSet;
+
+impl ReplaceOptions {
+    pub(crate) fn plan_node(&self, cx: &RunContext, found: &NodeReplacement) -> NodeParts {
+        let (old, new) = self.hosts();
+        let (was_plane, moves) = (is_plane_host(&cx.site, old), old != new);
+        let mut parts = found
+            .join
+            .as_ref()
+            .map(JoinFindings::plan_parts)
+            .unwrap_or_default();
+        parts.placement = found.placement;
+        parts.leave = found
+            .leave
+            .as_ref()
+            .map(RemoveFindings::plan_part)
+            .unwrap_or_default();
+        if let Some(before) = &found.before {
+            parts.leave = before.add_as_intent(parts.leave);
+        }
+        // The API server of a node that leaves may end with its etcd member, so the hook and the clients come before all else. For a
+        // worker, the hook is a step of `leave`.
+        if was_plane {
+            let files = HookFiles {
+                machine_is_off: found.is_old_machine_off,
+                ..self.hooks.clone()
+            };
+            parts.before_hook = hooks::plan_part(&files, HookMoment::Before, cx, (COMMAND, old));
+            let balancers = moves.then(|| UpdateBalancers {
+                cx: cx.clone(),
+                without: Some(old.to_owned()),
+                with: None,
+                later: Some(new.to_owned()),
+                former: BTreeSet::new(),
+            });
+            parts.move_clients = found
+                .routes
+                .move_clients()
+                .ends_with(balancers.map(UpdateBalancers::step));
+        }
+        if was_plane || is_plane_host(&cx.site, new) {
+            let balancers = UpdateBalancers {
+                cx: cx.clone(),
+                without: moves.then(|| old.to_owned()),
+                // One that stays under its name is no newcomer, who would go again when this is undone.
+                with: moves.then(|| new.to_owned()),
+                later: None,
+                former: found.former.clone(),
+            };
+            parts.balancers = PlanPart::from_steps([balancers.step()]);
+        }
+        parts.keepalived = found.routes.update_keepalived();
+        parts.after_hook = hooks::plan_part(&self.hooks, HookMoment::After, cx, (COMMAND, new));
+        parts
+    }
+}

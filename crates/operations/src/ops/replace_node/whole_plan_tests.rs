@@ -1,0 +1,92 @@
+use super::*;
+use crate::steps::remove::{RemoveFacts, RemoveFindings, RemoveGoal, RemoveOptions};
+use crate::test_cluster::{TestCluster, assert_plan};
+
+/// `health`: of etcd, where the node has a member. With `NewMachine` the old machine is dead.
+fn draw_replacement(
+    node: &str,
+    with: Option<&str>,
+    placement: NodePlacement,
+    health: Option<&str>,
+) -> String {
+    let cluster = TestCluster::new();
+    let options = ReplaceOptions {
+        node: node.to_owned(),
+        with: with.map(str::to_owned),
+        hooks: HookFiles {
+            before: health.map(|_| "/before.yml".into()),
+            after: Some("/after.yml".into()),
+            ..HookFiles::default()
+        },
+        ..ReplaceOptions::default()
+    };
+    let mut old = RemoveFacts::for_test(node);
+    if placement == NodePlacement::NewMachine {
+        (old.ready, old.other_machine) = ("Unknown".to_owned(), true);
+    }
+    let leaving = RemoveOptions {
+        goal: RemoveGoal::Remove,
+        replaced: true,
+        ..RemoveOptions::default()
+    };
+    let request = MembershipRequest {
+        node: node.to_owned(),
+        with: options.with.clone(),
+        ..MembershipRequest::default()
+    };
+    let routes = health
+        .and(with)
+        .map(|_| route::RouteFindings::for_test(&cluster, node));
+    let facts = ReplaceFindings {
+        node: Some(NodeReplacement {
+            placement,
+            before: Some(join::ReplacedNode::default()),
+            leave: Some(RemoveFindings::for_test(&cluster, old, leaving)),
+            join: Some(join::JoinFindings::for_test(
+                &cluster,
+                &[options.target_host()],
+                health.is_some(),
+            )),
+            routes: routes.unwrap_or_default(),
+            ..NodeReplacement::default()
+        }),
+        member: health.map(|health| MemberFindings::for_test(&cluster, &request, health)),
+        new_key: None,
+    };
+    cluster.draw_plan(&options, &facts)
+}
+
+#[test]
+fn new_machine_is_prepared_before_the_dead_worker_leaves() {
+    let plan = draw_replacement("node4", None, NodePlacement::NewMachine, None);
+    assert_plan("replace-dead-worker", &plan);
+}
+
+#[test]
+fn healthy_worker_leaves_after_its_successor_has_joined() {
+    let plan = draw_replacement("node4", Some("node7"), NodePlacement::OtherHost, None);
+    assert_plan("replace-worker-with-another", &plan);
+}
+
+#[test]
+fn worker_in_place_is_reset_before_it_is_prepared() {
+    let plan = draw_replacement("node4", None, NodePlacement::SameMachine, None);
+    assert_plan("replace-worker-in-place", &plan);
+}
+
+#[test]
+fn dead_control_plane_node_is_deleted_before_its_kubelet_starts() {
+    let plan = draw_replacement("node3", None, NodePlacement::NewMachine, Some("++-"));
+    assert_plan("replace-dead-control-plane", &plan);
+}
+
+#[test]
+fn clients_leave_a_control_plane_node_before_its_member_does() {
+    let plan = draw_replacement(
+        "node3",
+        Some("node7"),
+        NodePlacement::OtherHost,
+        Some("+++"),
+    );
+    assert_plan("replace-control-plane-with-another", &plan);
+}

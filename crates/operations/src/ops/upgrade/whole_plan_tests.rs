@@ -1,0 +1,62 @@
+use super::*;
+use crate::test_cluster::{TestCluster, assert_plan};
+
+#[test]
+fn both_versions_are_staged_before_the_first_node_is_drained() {
+    let cluster = TestCluster::new();
+    let version = |text| EtcdVersion::parse(text).expect("a version");
+    let (before, to) = (version("1.33.4"), version("1.35.2"));
+    let mut options = UpgradeOptions::default();
+    options.via.push("1.34.3".to_owned());
+    let targets = BTreeMap::from_iter((1..=6).map(|number| {
+        let node = cluster.target(&format!("node{number}"));
+        let provisioner = NodeProvisioner::Kubeadm;
+        (
+            node.name.clone(),
+            UpgradeTarget {
+                node,
+                before,
+                provisioner,
+            },
+        )
+    }));
+    let nodes = targets.values().map(|target| ObservedNode {
+        name: target.node.name.clone(),
+        host: target.node.host.clone(),
+        plane: target.node.plane,
+        server: target.node.plane.then_some(before),
+        kubelet: before,
+        zone: String::new(),
+        serves: true,
+        leads: target.node.name == "node1",
+        chosen: true,
+        fit: true,
+    });
+    let facts = UpgradeFacts {
+        nodes: nodes.collect(),
+        ..UpgradeFacts::default()
+    };
+    let plan = plan(&facts, to, &options).expect("a plan");
+    let rolls = plan
+        .versions
+        .iter()
+        .zip(["-v1.34.3", ""])
+        .map(|(one, suffix)| {
+            let change = Arc::new(KubernetesChange::new(one, &targets, false));
+            (
+                Arc::clone(&change),
+                cluster.rollout(COMMAND, suffix, change),
+            )
+        });
+    let findings = UpgradeFindings {
+        notes: plan.notes.clone(),
+        etcd: None,
+        rolls: rolls.collect(),
+        to,
+        nodes: count_of(targets.len(), "node"),
+    };
+    assert_plan(
+        "upgrade-two-minors",
+        &cluster.draw_plan(&options, &findings),
+    );
+}

@@ -1,0 +1,92 @@
+use super::*;
+use crate::facts::etcd::etcd_service::EtcdService;
+use crate::facts::etcd::member_host::{FutureMember, RestoreMachine};
+use crate::test_cluster::{TestCluster, assert_plan};
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, ComponentSupervisor, MachineModel};
+
+fn version(text: &str) -> EtcdVersion {
+    EtcdVersion::parse(text).expect("a version")
+}
+
+/// On `nodeID`, with etcd 3.5.21.
+fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
+    let mut machine = MachineModel::default();
+    machine.components.push(ComponentState {
+        kind: ComponentKind::Etcd,
+        supervisor: ComponentSupervisor::Unit("etcd.service".to_owned()),
+        config: Default::default(),
+        process: None,
+        is_enabled: true,
+        is_active: true,
+        user: String::new(),
+        files: Vec::new(),
+        script: None,
+        config_file: None,
+        copies: Vec::new(),
+        unresolved: None,
+    });
+    let instance = EtcdInstances::from_machine(machine, EtcdClusterKind::Main).member;
+    let (host, running) = (format!("node{id}"), Some(version("3.5.21")));
+    let host = RestoreHost {
+        remote: cluster.remote(&host),
+        settings: Default::default(),
+        bare: false,
+        data_dir: String::new(),
+        service: EtcdService::new(instance.expect("a member")),
+        program: String::new(),
+        version: running,
+        beside: String::new(),
+        restorer: String::new(),
+        bring: Vec::new(),
+        data: None,
+        machine: RestoreMachine {
+            place: FutureMember {
+                member: host.clone(),
+                host,
+                peer_urls: Vec::new(),
+            },
+            version: running,
+            bumps: true,
+            can_run: true,
+            free: None,
+            data: None,
+        },
+    };
+    UpgradedMember {
+        id,
+        host,
+        running,
+        serves_api: true,
+    }
+}
+
+#[test]
+fn both_clusters_take_a_release_before_either_takes_the_next() {
+    let cluster = TestCluster::new();
+    let make_upgrade = |site, events| {
+        Arc::new(EtcdUpgrade {
+            cx: cluster.cx.with_site(site),
+            etcd: EtcdCluster::default(),
+            members: [2, 3, 1].map(|id| make_member(&cluster, id)).into(),
+            releases: BTreeMap::new(),
+            limit: Duration::ZERO,
+            events,
+        })
+    };
+    let for_events = make_upgrade(events::select_site(&cluster.cx.site), None);
+    let route = || ReleaseRoute {
+        versions: ["3.5.32", "3.6.5"].map(version).into(),
+        notes: Vec::new(),
+    };
+    let facts = EtcdUpgradeFindings {
+        upgrade: make_upgrade(cluster.cx.site.clone(), Some(for_events)),
+        goal: version("3.6.5"),
+        routes: Some((route(), route())),
+    };
+    let options = EtcdUpgradeOptions::default();
+    assert_plan(
+        "upgrade-etcd-with-events",
+        &cluster.draw_plan(&options, &facts),
+    );
+}

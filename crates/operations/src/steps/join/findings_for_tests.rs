@@ -1,0 +1,51 @@
+//! Findings that are made up, for the tests of whole plans.
+
+use super::JoinFindings;
+use super::join_context::JoinContext;
+use crate::facts::template::template_node::TemplateNode;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::test_cluster::TestCluster;
+use std::sync::Arc;
+
+impl JoinFindings {
+    /// `etcd_pod`: the hosts are of the control plane, and their kubelets run etcd.
+    pub(crate) fn for_test(cluster: &TestCluster, hosts: &[&str], etcd_pod: bool) -> Self {
+        let peer = TemplateNode {
+            who: Default::default(),
+            remote: cluster.remote(if etcd_pod { "node1" } else { "node5" }),
+            services: Vec::new(),
+            units: Vec::new(),
+            system: Default::default(),
+            version: String::new(),
+            is_plane: etcd_pod,
+            files: Default::default(),
+            kubeconfig: String::new(),
+            runtime: None,
+            kubeadm: true,
+            etcd_pod,
+            swaps: false,
+            kubeconfig_path: String::new(),
+        };
+        let context = JoinContext {
+            cx: cluster.cx.clone(),
+            kube: cluster.kube.clone(),
+            peer,
+            witness: None,
+            version: String::new(),
+            socket: None,
+            provisioner: NodeProvisioner::Kubeadm,
+            plane: etcd_pod,
+            new_nodes: Vec::new(),
+            bundles: Default::default(),
+            bringing: Default::default(),
+            patience: Default::default(),
+        };
+        Self {
+            context: Arc::new(context),
+            hosts: hosts.iter().map(ToString::to_string).collect(),
+            notes: Vec::new(),
+            packages: None,
+            endpoint: None,
+        }
+    }
+}

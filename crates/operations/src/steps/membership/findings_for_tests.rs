@@ -1,0 +1,65 @@
+//! Findings that are made up, for the tests of whole plans.
+
+use super::facts::{CertificateSource, HostsByMember, MemberHost, MembershipFacts};
+use super::plan::{MembershipOverrides, plan};
+use super::planned_member::CheckedMemberChange;
+use super::{MemberFindings, MembershipRequest, title};
+use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
+use crate::steps::update_apiservers::UpdateApiServers;
+use crate::test_cluster::{TestCluster, view_of};
+use std::sync::Arc;
+
+fn member_host(host: &str) -> MemberHost {
+    let number = host.trim_start_matches("node");
+    MemberHost {
+        host: host.to_owned(),
+        member: format!("etcd{number}"),
+        peer_url: format!("https://10.0.0.{number}:2380"),
+        client_url: format!("https://10.0.0.{number}:2379"),
+    }
+}
+
+impl MemberFindings {
+    /// `health`: as for [`view_of`]. The new machine is empty.
+    pub(crate) fn for_test(
+        cluster: &TestCluster,
+        request: &MembershipRequest,
+        health: &str,
+    ) -> Self {
+        let facts = MembershipFacts {
+            node: member_host(&request.node),
+            target: member_host(request.target_host()),
+            view: view_of(health),
+            hosts: HostsByMember((1..=3).map(|id| (id, format!("node{id}"))).collect()),
+            term_stable: true,
+            machine: MachineState::Reachable {
+                running: false,
+                data: DataDirState::None,
+            },
+            certificates: CertificateSource::New("node1".to_owned()),
+            earlier: None,
+            unit: None,
+        };
+        let overrides = MembershipOverrides {
+            adds: request.adds,
+            ..MembershipOverrides::default()
+        };
+        let plan = plan(&facts, overrides).expect("a plan");
+        Self {
+            title: title(request),
+            kube: Some(cluster.kube.clone()),
+            new_key: None,
+            notes: Vec::new(),
+            main: CheckedMemberChange::new(&cluster.cx.site, &facts, plan),
+            for_events: None,
+            api_servers: (facts.node != facts.target || request.adds).then(|| UpdateApiServers {
+                cx: cluster.cx.clone(),
+                etcd: Arc::default(),
+                events: None,
+                without: None,
+                with: None,
+            }),
+            next: Vec::new(),
+        }
+    }
+}

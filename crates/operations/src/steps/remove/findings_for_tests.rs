@@ -1,0 +1,59 @@
+//! Findings that are made up, for the tests of whole plans.
+
+use super::etcd_membership::EtcdMembership;
+use super::{RemoveContext, RemoveFacts, RemoveFindings, RemoveOptions};
+use crate::steps::route::RouteFindings;
+use crate::test_cluster::TestCluster;
+use std::sync::Arc;
+
+impl RemoveFacts {
+    /// A Ready worker with three pods.
+    pub(crate) fn for_test(node: &str) -> Self {
+        Self {
+            node: node.to_owned(),
+            there: true,
+            ready: "True".to_owned(),
+            in_inventory: true,
+            others_take_pods: 2,
+            evict: 3,
+            ..Self::default()
+        }
+    }
+}
+
+impl RemoveFindings {
+    pub(crate) fn for_test(
+        cluster: &TestCluster,
+        facts: RemoveFacts,
+        options: RemoveOptions,
+    ) -> Self {
+        let context = RemoveContext {
+            cx: cluster.cx.clone(),
+            kube: cluster.kube.clone(),
+            drain: options.drain.clone(),
+            host: facts.node.clone(),
+            node: facts.node.clone(),
+            remote: None,
+            plane: facts.plane,
+            etcd_units: Vec::new(),
+            membership: facts.membership.as_ref().map(|_| EtcdMembership {
+                etcd: Arc::default(),
+                id: Some(3),
+            }),
+            mark: String::new(),
+        };
+        let routes = if context.takes_address_away(&options) {
+            RouteFindings::for_test(cluster, &facts.node)
+        } else {
+            RouteFindings::default()
+        };
+        Self {
+            facts,
+            options,
+            notes: Vec::new(),
+            context: Arc::new(context),
+            for_events: None,
+            routes,
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Findings that are made up, for the tests of whole plans.
+
+use super::RouteFindings;
+use super::keepalived_peers::PeerChange;
+use super::move_endpoint::EndpointMove;
+use super::virtual_address::AddressHandOver;
+use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::test_cluster::TestCluster;
+use std::sync::Arc;
+
+impl RouteFindings {
+    /// Kubeconfigs and keepalived name `leaving`, which has the virtual IP.
+    pub(crate) fn for_test(cluster: &TestCluster, leaving: &str) -> Self {
+        let (cx, plane) = (&cluster.cx, LeavingPlane::with_all_addresses(leaving));
+        Self {
+            notes: Vec::new(),
+            virtual_address: Some(Arc::new(AddressHandOver {
+                leaving: cluster.remote(leaving),
+                clients: Vec::new(),
+                cx: cx.clone(),
+            })),
+            endpoint: Some(Arc::new(EndpointMove {
+                cx: cx.clone(),
+                kube: cluster.kube.clone(),
+                leaving: leaving.to_owned(),
+                successor: None,
+                change: EndpointChange {
+                    old: plane.names(&cx.site),
+                    new: "10.0.0.1".to_owned(),
+                },
+            })),
+            keepalived: Some(Arc::new(PeerChange::new(cx, plane, None))),
+        }
+    }
+}

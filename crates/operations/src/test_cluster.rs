@@ -1,0 +1,202 @@
+//! A cluster that is only an inventory, for the tests of whole plans. Its connections lead nowhere: a plan never uses them.
+
+use crate::engine::cluster_site::{ClusterSite, JobDirectory, NoConfirmation};
+use crate::engine::playbook_path::StepFiles;
+use crate::engine::{Operation, OperationPlan, RunContext, RunMode, groups};
+use crate::steps::rolling::{NodeChange, RollingContext, RollingTarget};
+use kopsrun_backup::SetDirectory;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::{
+    ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember, RemoteHost,
+};
+use kopsrun_connection::{ConnectionPool, ConnectionSettings, ConnectionTarget};
+use kopsrun_journal::{RecordedRun, RunMeta};
+use kopsrun_language::inventory::Inventory;
+use kopsrun_runner::{PlaySource, PlaybookRequest, SshTransport};
+use std::fmt::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const INVENTORY: &str =
+    "[kube_control_plane]\nnode[1:3]\n[etcd]\nnode[1:3]\n[kube_node]\nnode[4:6]\n[spare]\nnode7\n";
+
+/// node1 to node3 have the control plane and etcd, node4 to node6 are workers, node7 is spare. Host `nodeN` has the address 10.0.0.N.
+pub(crate) struct TestCluster {
+    pub(crate) cx: RunContext,
+    pub(crate) kube: KubeClient,
+    _runtime: tokio::runtime::Runtime,
+    _directory: tempfile::TempDir,
+}
+
+fn make_site(dir: &Path) -> ClusterSite {
+    let (hosts, network) = (dir.join("hosts"), dir.join("network.yml"));
+    std::fs::write(&hosts, INVENTORY).expect("written");
+    std::fs::write(&network, "kind: DaemonSet").expect("written");
+    let inventory = Arc::new(Inventory::load(&[hosts]).expect("an inventory"));
+    let pool = ConnectionPool::new(ConnectionSettings::new(dir, "root"));
+    let variable = move |host: &str, name: &str| match name {
+        "ip" => Some(host.replace("node", "10.0.0.")),
+        "kube_version" => Some("v1.34.3".to_owned()),
+        "kube_network_manifest" => Some(network.display().to_string()),
+        _ => None,
+    };
+    let (value, settings) = (variable.clone(), pool.settings().clone());
+    ClusterSite {
+        target: Arc::new(move |host| Ok(ConnectionTarget::resolve(host, &|_| None, &settings)?)),
+        variable: Arc::new(variable),
+        value: Arc::new(move |host, name| Ok(value(host, name).map(Into::into))),
+        escalate: Arc::new(|_| None),
+        make_lookups: Arc::new(|_| unreachable!("a plan reads no other inventory")),
+        connect: Arc::new(SshTransport::new(pool.clone())),
+        request: PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), Arc::clone(&inventory)),
+        steps: StepFiles::new(None),
+        runs: dir.join("runs"),
+        locks: dir.join("locks"),
+        backups: SetDirectory::in_state(dir),
+        schedules: JobDirectory(dir.join("schedules")),
+        stores: Vec::new(),
+        kubeconfig: None,
+        backup_keys: Default::default(),
+        cluster: String::new(),
+        consent: Arc::new(NoConfirmation),
+        shown_plan: None,
+        pending: Default::default(),
+        etcd_cluster: EtcdClusterKind::Main,
+        model_caches: Arc::default(),
+        on_change: None,
+        inventory,
+        pool,
+    }
+}
+
+impl TestCluster {
+    pub(crate) fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .expect("a runtime");
+        let site = make_site(directory.path());
+        let meta = RunMeta::new("test", &[], Vec::new());
+        let run = Arc::new(RecordedRun::create(&site.runs, meta, None).expect("a run"));
+        Self {
+            cx: RunContext::new(site, run, RunMode::default(), Default::default()),
+            kube: runtime.block_on(async { KubeClient::without_server() }),
+            _runtime: runtime,
+            _directory: directory,
+        }
+    }
+
+    pub(crate) fn remote(&self, host: &str) -> RemoteHost {
+        let site = &self.cx.site;
+        RemoteHost {
+            name: host.to_owned(),
+            link: site.pool.lazy_link(&(site.target)(host).expect("a target")),
+            escalate: None,
+            etcd_cluster: site.etcd_cluster,
+            model_cache: None,
+            on_change: None,
+        }
+    }
+
+    pub(crate) fn target(&self, host: &str) -> RollingTarget {
+        RollingTarget {
+            name: host.to_owned(),
+            host: host.to_owned(),
+            is_node: true,
+            plane: groups::is_member(&self.cx.site, host),
+            ready: Default::default(),
+        }
+    }
+
+    pub(crate) fn rollout(
+        &self,
+        command: &'static str,
+        step_suffix: &str,
+        change: Arc<dyn NodeChange>,
+    ) -> Arc<RollingContext> {
+        Arc::new(RollingContext {
+            command,
+            step_suffix: step_suffix.to_owned(),
+            cx: self.cx.clone(),
+            kube: self.kube.clone(),
+            options: Default::default(),
+            change,
+            probe_worked: Arc::default(),
+        })
+    }
+
+    pub(crate) fn draw_plan<O: Operation>(&self, operation: &O, facts: &O::Facts) -> String {
+        match operation.plan(&self.cx, facts) {
+            Ok(plan) => draw_plan(&plan),
+            Err(stop) => panic!("{:?}", stop.into_report()),
+        }
+    }
+}
+
+/// A line for each note, intent and step. `!` is a point of no return.
+pub(crate) fn draw_plan(plan: &OperationPlan) -> String {
+    let mut text = format!("{}\n", plan.title);
+    for note in &plan.part.notes {
+        writeln!(text, "- {note}").expect("written");
+    }
+    for intent in &plan.part.intents {
+        writeln!(text, "intent: {}", intent.file).expect("written");
+    }
+    for step in &plan.part.planned {
+        let mark = if step.point_of_no_return { '!' } else { ' ' };
+        let tolerance = step
+            .tolerance
+            .map(|after| format!(" (tolerance {})", after.tolerance));
+        writeln!(
+            text,
+            "{mark} {:<22} {}{}",
+            step.id,
+            step.title,
+            tolerance.unwrap_or_default()
+        )
+        .expect("written");
+    }
+    text
+}
+
+/// Compares with `tests/vectors/plans/NAME.snap`.
+pub(crate) fn assert_plan(name: &str, plan: &str) {
+    insta::with_settings!({ snapshot_path => "../../../tests/vectors/plans", prepend_module_to_snapshot => false, omit_expression => true }, {
+        insta::assert_snapshot!(name, plan);
+    });
+}
+
+/// The members etcd1, etcd2… with the ids 1, 2… `health` has a `+` or a `-` for each. etcd1 leads.
+pub(crate) fn view_of(health: &str) -> ClusterView {
+    let member = |(id, sign): (u64, char)| ObservedMember {
+        member: EtcdMember {
+            id,
+            name: format!("etcd{id}"),
+            peer_urls: vec![format!("https://10.0.0.{id}:2380")],
+            client_urls: vec![format!("https://10.0.0.{id}:2379")],
+            learner: false,
+        },
+        status: (sign == '+').then(|| MemberStatus {
+            version: "3.5.21".to_owned(),
+            leader: 1,
+            ..MemberStatus::default()
+        }),
+        health: match sign {
+            '+' => MemberHealth::Healthy {
+                took: Duration::ZERO,
+            },
+            _ => MemberHealth::Sick {
+                reason: "connection refused".to_owned(),
+            },
+        },
+    };
+    ClusterView {
+        cluster_id: 1,
+        members: (1..).zip(health.chars()).map(member).collect(),
+        leader: Some(1),
+        alarms: Vec::new(),
+        stale: false,
+    }
+}
