@@ -89,6 +89,15 @@ pub struct FileStatus {
     pub executable: bool,
 }
 
+/// What [`RemoteHost::query`] returns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProgramAnswer {
+    /// Its exit code is 0.
+    pub is_success: bool,
+    /// Without the last line break.
+    pub output: String,
+}
+
 impl RemoteHost {
     /// A task for this host, to be run as root.
     pub fn task(&self, module: &str, args: Value) -> host::ModuleTask {
@@ -114,13 +123,21 @@ impl RemoteHost {
         blobs: IndexMap<String, BlobContent>,
     ) -> Result<host::ModuleOutcome, RemoteHostError> {
         let what = task.module.clone();
-        // Without the arguments, which may hold secrets.
-        let span = tracing::debug_span!("call", host = self.name, module = what);
-        let outcome = self.link.run(task, blobs).instrument(span).await?;
+        let outcome = self.call(task, blobs).await?;
         if outcome.failed {
             return Err(self.module_error(&what, &outcome));
         }
         Ok(outcome)
+    }
+
+    async fn call(
+        &self,
+        task: host::ModuleTask,
+        blobs: IndexMap<String, BlobContent>,
+    ) -> Result<host::ModuleOutcome, LinkError> {
+        // Without the arguments, which may hold secrets.
+        let span = tracing::debug_span!("call", host = self.name, module = task.module);
+        self.link.run(task, blobs).instrument(span).await
     }
 
     /// The error for a module that failed.
@@ -165,8 +182,29 @@ impl RemoteHost {
         self.read_output(self.task("command", args)).await
     }
 
+    /// The same for a program whose exit code is an answer, such as `grep -q`. One that isn't installed has failed and printed nothing.
+    ///
+    /// # Errors
+    /// The host is unreachable, the program can't be run as root, or it prints too much.
+    pub async fn query(&self, argv: &[&str]) -> Result<ProgramAnswer, RemoteHostError> {
+        let args = json!({ "argv": argv, "expand_argument_vars": false });
+        let outcome = self
+            .call(self.task("command", args), IndexMap::new())
+            .await?;
+        if !outcome.data.contains_key("rc") {
+            return Err(self.module_error("command", &outcome));
+        }
+        Ok(ProgramAnswer {
+            is_success: !outcome.failed,
+            output: self.take_output(&outcome)?,
+        })
+    }
+
     async fn read_output(&self, task: host::ModuleTask) -> Result<String, RemoteHostError> {
-        let outcome = self.run(task, IndexMap::new()).await?;
+        self.take_output(&self.run(task, IndexMap::new()).await?)
+    }
+
+    fn take_output(&self, outcome: &host::ModuleOutcome) -> Result<String, RemoteHostError> {
         let output = outcome.data.get("stdout").and_then(Value::as_str);
         let output = output.unwrap_or_default();
         if output.len() > 16 << 20 || output.lines().nth(200_000).is_some() {
@@ -370,8 +408,7 @@ impl HostAccess for RemoteHost {
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {
         Box::pin(async move {
             let outcome = self
-                .link
-                .run(self.task("slurp", json!({ "src": path })), ())
+                .call(self.task("slurp", json!({ "src": path })), IndexMap::new())
                 .await
                 .map_err(io::Error::other)?;
             if outcome.failed {
@@ -400,7 +437,9 @@ impl HostAccess for RemoteHost {
 
     fn inspect(&self, args: Value) -> BoxFuture<'_, io::Result<Option<host::ModuleOutcome>>> {
         Box::pin(async move {
-            let outcome = self.link.run(self.task("_inspect", args), ()).await;
+            let outcome = self
+                .call(self.task("_inspect", args), IndexMap::new())
+                .await;
             outcome.map(Some).map_err(io::Error::other)
         })
     }

@@ -1,6 +1,6 @@
 //! Finds, signals and restarts processes of a host.
 
-use super::{ComponentState, ProcessSelector, ProcessSignal};
+use super::{ProcessSelector, ProcessSignal};
 use crate::{RemoteHost, RemoteHostError};
 use host::modules::inspect::{ProcessesArgs, SelectedProcess};
 use indexmap::IndexMap;
@@ -60,21 +60,5 @@ impl RemoteHost {
         self.command(&["systemctl", verb, "--", unit]).await?;
         self.report_change(format!("systemctl {verb} {unit}"));
         Ok(())
-    }
-
-    /// Restarts a component without waiting for it. A static pod gets a signal. A unit is restarted by systemd, which may treat a signal as
-    /// a stop.
-    ///
-    /// # Errors
-    /// As [`Self::control_unit`].
-    pub async fn restart_component(
-        &self,
-        component: &ComponentState,
-    ) -> Result<(), RemoteHostError> {
-        match (component.supervisor.unit(), &component.process) {
-            (Some(unit), _) => self.control_unit("restart", unit).await,
-            (None, Some(process)) => self.signal_process(process.pid, ProcessSignal::Term).await,
-            (None, None) => Ok(()),
-        }
     }
 }

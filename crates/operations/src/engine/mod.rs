@@ -27,13 +27,13 @@ pub(crate) use operation::Operation;
 pub(crate) use plan::{OperationPlan, PlanPart};
 pub use run_context::{RunContext, RunMode};
 pub use wait::WaitControl;
+pub(crate) use wait::pause;
 
 use futures::future::LocalBoxFuture;
 use kopsrun_journal::{EventSink, PlannedStep, QuorumTolerance, RunEnd, RunEvent, StepOutcome};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -223,7 +223,7 @@ async fn run_recorded(
         title: step.title(),
     })?;
     let span = tracing::debug_span!("step", id);
-    let result = run_step(step).instrument(span).await;
+    let result = run_step(step, sink).instrument(span).await;
     let duration = begin.elapsed().as_secs_f64();
     match result {
         Ok((outcome, message)) => sink
@@ -246,7 +246,10 @@ async fn run_recorded(
     }
 }
 
-async fn run_step(step: &dyn OperationStep) -> Result<(StepOutcome, String), StepFailure> {
+async fn run_step(
+    step: &dyn OperationStep,
+    sink: &dyn EventSink,
+) -> Result<(StepOutcome, String), StepFailure> {
     match step.check().await? {
         StepCheck::Done(how) => return Ok((StepOutcome::AlreadyTrue, how)),
         StepCheck::Blocked(why) => return Err(why),
@@ -255,11 +258,12 @@ async fn run_step(step: &dyn OperationStep) -> Result<(StepOutcome, String), Ste
     let ran = step.run().await;
     let mut now = step.check().await;
     // What was done may show a moment later: another server is asked that is behind, or one is about to start.
+    let mut wait = WaitControl { sink, stop: None }.begin("the result to show");
     for _ in 0..LOOKS {
         if ran.is_err() || !matches!(now, Ok(StepCheck::Needed) | Err(_)) {
             break;
         }
-        sleep(PAUSE).await;
+        wait.pause(PAUSE, "").await?;
         now = step.check().await;
     }
     // An answer that was lost on the way, or a half that turns out to be whole: the live state knows.

@@ -1,7 +1,7 @@
 //! The one way to wait. The live line names what is waited for, and why it is not so yet.
 
 use crate::engine::StepFailure;
-use kopsrun_journal::EventSink;
+use kopsrun_journal::{EventSink, NullSink};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -71,6 +71,15 @@ impl<'a> WaitControl<'a> {
             shown: None,
         }
     }
+}
+
+/// A pause of a second or less between two readings, where there is no run to show it. `-vvv` does.
+pub(crate) async fn pause(what: &str, time: Duration) {
+    let control = WaitControl {
+        sink: &NullSink,
+        stop: None,
+    };
+    control.begin(what).pause(time, "").await.ok();
 }
 
 /// A wait that has begun. Its text leaves the live line when it is dropped.

@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::RemoteHost;
+use std::collections::BTreeMap;
 
 /// Kubernetes knows the machines of its nodes by it.
 pub(crate) async fn read_machine_id(remote: &RemoteHost) -> Result<String, StepFailure> {
@@ -47,6 +48,87 @@ pub(crate) async fn list_matching(
     let mut paths = Vec::from_iter(paths.map(str::to_owned));
     paths.sort();
     Ok(paths)
+}
+
+/// Whether `path` exists. A link that leads nowhere doesn't.
+pub(crate) async fn has_path(remote: &RemoteHost, path: &str) -> Result<bool, StepFailure> {
+    Ok(remote.stat(path).await?.is_some())
+}
+
+/// The SHA-256 of those files that exist, in hexadecimal, by path.
+pub(crate) async fn read_checksums(
+    remote: &RemoteHost,
+    paths: &[&str],
+) -> Result<BTreeMap<String, String>, StepFailure> {
+    // coreutils takes six times as long as OpenSSL, and programs are large.
+    for program in [&["openssl", "sha256", "-r"][..], &["sha256sum"]] {
+        let sums = remote.query(&[program, paths].concat()).await?.output;
+        let rows = sums
+            .lines()
+            .filter_map(|row| Some((row.get(66..)?.to_owned(), row.get(..64)?.to_owned())));
+        let sums = BTreeMap::from_iter(rows);
+        if !sums.is_empty() {
+            return Ok(sums);
+        }
+    }
+    Ok(BTreeMap::new())
+}
+
+/// The versions of those packages that are installed, by name.
+pub(crate) async fn read_package_versions(
+    remote: &RemoteHost,
+    names: &[&str],
+) -> Result<BTreeMap<String, String>, StepFailure> {
+    let deb = [
+        &[
+            "dpkg-query",
+            "-W",
+            "-f",
+            r"${db:Status-Status} ${Package} ${Version}\n",
+        ],
+        names,
+    ]
+    .concat();
+    let rpm = [
+        &[
+            "rpm",
+            "-q",
+            "--qf",
+            r"installed %{NAME} %{VERSION}-%{RELEASE}\n",
+        ],
+        names,
+    ]
+    .concat();
+    let (deb, rpm) = tokio::try_join!(remote.query(&deb), remote.query(&rpm))?;
+    let rows = deb.output.lines().chain(rpm.output.lines());
+    let installed = rows.filter_map(|row| row.strip_prefix("installed ")?.split_once(' '));
+    Ok(installed
+        .map(|(name, version)| (name.to_owned(), version.to_owned()))
+        .collect())
+}
+
+/// The names of the packages that have installed any of these files, sorted.
+pub(crate) async fn find_owning_packages(
+    remote: &RemoteHost,
+    paths: &[&str],
+) -> Result<Vec<String>, StepFailure> {
+    let deb = [&["dpkg-query", "-S"], paths].concat();
+    let rpm = [&["rpm", "-qf", "--qf", r"%{NAME}: \n"], paths].concat();
+    let (deb, rpm) = tokio::try_join!(remote.query(&deb), remote.query(&rpm))?;
+    // Both also print sentences about diversions, and about files without a package.
+    let is_name = |name: &&str| {
+        name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
+            && name
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "+-._".contains(letter))
+    };
+    let rows = deb.output.lines().chain(rpm.output.lines());
+    let names = rows
+        .filter_map(|row| Some(row.split_once(':')?.0))
+        .filter(is_name);
+    Ok(Vec::from_iter(std::collections::BTreeSet::from_iter(
+        names.map(str::to_owned),
+    )))
 }
 
 /// The last lines that a unit's own processes have logged, the newest first. For hints, so it is empty if they can't be read.

@@ -5,8 +5,8 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::machine::read_machine;
 use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::MachineModel;
-use kopsrun_cluster::{RemoteHost, quote};
 
 /// The first value of `key` in the kubelet's kubeconfig; empty without one. The private key in that file stays on the host.
 ///
@@ -17,11 +17,15 @@ pub async fn read_kubeconfig_value(
     machine: &MachineModel,
     key: &'static str,
 ) -> Result<String, StepFailure> {
-    let path = quote(&machine.kubelet_kubeconfig());
-    let script = format!("sed -n 's/^ *{key}: *//p' {path} 2>/dev/null | head -n 1");
-    Ok(remote
-        .script(&script)
+    let (pattern, path) = (format!("s/^ *{key}: *//p"), machine.kubelet_kubeconfig());
+    let values = remote
+        .query(&["sed", "-n", &pattern, "--", &path])
         .await?
+        .output;
+    Ok(values
+        .lines()
+        .next()
+        .unwrap_or_default()
         .trim()
         .trim_matches(['"', '\''])
         .to_owned())

@@ -1,13 +1,12 @@
 //! `kopsrun remove-node` and `kopsrun node drain`.
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::engine::{Operation, OperationPlan, RunContext, StepsEnd};
 use crate::facts::node;
 use crate::steps::lock_cluster;
 use crate::steps::maintenance_cordon;
 use crate::steps::remove::RemoveGoal;
 use crate::steps::remove::{self, DRAIN, REMOVE, RemoveFindings, RemoveOptions};
-use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::EventSink;
 
 impl Operation for RemoveOptions {

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 /// Variable of the inventory: another image, or `none`.
 const IMAGE: &str = "kopsrun_probe_image";
-/// Each host is asked for its own: none chooses what another runs.
-pub(crate) const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's/^[^#].*--pod-infra-container-image[= ]\([^ ]*\).*/sandbox = "\1"/p' | tail -n 1
+/// Prints the image of the container runtime that runs.
+const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's/^[^#].*--pod-infra-container-image[= ]\([^ ]*\).*/sandbox = "\1"/p' | tail -n 1
 ! systemctl -q is-active crio || crio config; "/proc/$(systemctl show -p MainPID --value containerd)/exe" config dump || containerd config dump; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
@@ -39,6 +39,11 @@ const ASK: &str = r#"[ -z "$other" ] || nsenter -n -t $pid timeout 3 bash -c ': 
 [ "$dns" = false ] || nsenter -n -t $pid unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/etc/resolv.conf >/etc/resolv.conf &&
   timeout 4 getent -s dns ahosts kubernetes.default.svc' $root >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
 exit 0"#;
+
+/// Each host is asked for its own: none chooses what another runs.
+pub(crate) async fn read_sandbox_image(remote: &RemoteHost) -> Result<String, StepFailure> {
+    Ok(remote.script(SANDBOX_IMAGE).await?.trim().to_owned())
+}
 
 pub(crate) struct PodProbe<'a> {
     pub(crate) site: &'a ClusterSite,
@@ -155,7 +160,7 @@ impl PodProbe<'_> {
         let mark = Timestamp::now().as_nanosecond().to_string();
         let image = match (self.site.variable)(host, IMAGE) {
             Some(image) => image,
-            None => remote.script(SANDBOX_IMAGE).await?,
+            None => read_sandbox_image(&remote).await?,
         };
         let pod =
             manifest(target, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;

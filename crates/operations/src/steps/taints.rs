@@ -1,9 +1,8 @@
 //! Changing a node's taints while others change them too.
 
-use crate::engine::StepFailure;
+use crate::engine::{self, StepFailure};
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, taints};
 use std::time::Duration;
-use tokio::time::sleep;
 
 /// How long Kubernetes' controller may take to write the taints of a node that was cordoned.
 const SETTLED: Duration = Duration::from_secs(1);
@@ -29,7 +28,7 @@ pub async fn retaint(
             return Ok(after);
         }
         match kube.taint(&node, &after).await {
-            Ok(()) => sleep(SETTLED).await,
+            Ok(()) => engine::pause("the taints to settle", SETTLED).await,
             Err(error) => last = error.into(),
         }
     }

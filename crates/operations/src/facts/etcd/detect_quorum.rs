@@ -1,5 +1,6 @@
 //! Whether the cluster has its quorum, or may be about to have it.
 
+use crate::engine;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::list_group;
@@ -83,7 +84,7 @@ pub(crate) async fn majority(
         if !possible || is_last {
             return Ok(roll);
         }
-        tokio::time::sleep(PAUSE).await;
+        engine::pause("etcd members that are starting", PAUSE).await;
     }
 }
 

@@ -9,7 +9,6 @@ use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdIn
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::{ETCD_DATA, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE};
-use kopsrun_cluster::quote;
 use kopsrun_language::value::Value;
 use serde_json::json;
 
@@ -179,15 +178,22 @@ impl EtcdService {
 
     /// Adds hints: where to look, and the last lines of its log on that host.
     pub(crate) async fn add_log(&self, remote: &RemoteHost, failure: StepFailure) -> StepFailure {
-        let script = if self.pod {
-            r#"f=$(ls -td /var/log/pods/kube-system_etcd-*/etcd/*.log | head -n 1); [ -z "$f" ] || tail -n 5 "$f""#.to_owned()
+        let log = if self.pod {
+            read_pod_log(remote).await
         } else {
-            format!(
-                "journalctl -u {} -n 5 -o cat --no-pager",
-                quote(self.unit())
-            )
+            let argv = [
+                "journalctl",
+                "-u",
+                self.unit(),
+                "-n",
+                "5",
+                "-o",
+                "cat",
+                "--no-pager",
+            ];
+            remote.command(&argv).await.ok()
         };
-        let log = remote.script(&script).await.unwrap_or_default();
+        let log = log.unwrap_or_default();
         let hints = log.lines().map(|line| format!("etcd log: {line:.500}"));
         hints.fold(failure.hint(self.advice()), StepFailure::hint)
     }
@@ -211,6 +217,25 @@ impl EtcdService {
         }
         no_kubelet(host)
     }
+}
+
+/// The last lines of the newest container of etcd's static pod.
+async fn read_pod_log(remote: &RemoteHost) -> Option<String> {
+    let pattern = "*/kube-system_etcd-*/etcd/*.log";
+    let argv = [
+        "find",
+        "/var/log/pods/",
+        "-path",
+        pattern,
+        "-printf",
+        r"%T@ %p\n",
+    ];
+    let logs = remote.query(&argv).await.ok()?.output;
+    let (_, newest) = logs.lines().max()?.split_once(' ')?;
+    remote
+        .command(&["tail", "-n", "5", "--", newest])
+        .await
+        .ok()
 }
 
 /// Without one, nobody runs a static pod.

@@ -4,6 +4,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::control_plane;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use crate::facts::etcd::inspect_machine::{self, DataDirState};
+use crate::facts::host::{has_path, list_matching};
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
@@ -203,14 +204,8 @@ impl RestoreHost {
 /// Done: no part of the control plane is kept from starting, and all that should run do. One that others have set up anew since
 /// isn't kept.
 pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCheck, StepFailure> {
-    let script = format!(
-        r#"for m in {MANIFESTS_ASIDE}/kube-*.yaml; do
-  [ ! -e "$m" ] || [ -e "{MANIFESTS}/${{m##*/}}" ] || echo "$m"
-done
-for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
-    );
     for remote in remotes {
-        if !remote.script(&script).await?.trim().is_empty()
+        if has_stopped_components(remote).await?
             || control_plane::why_not_serving(remote).await?.is_some()
         {
             return Ok(StepCheck::Needed);
@@ -234,19 +229,41 @@ pub(crate) fn all_remotes(
         .collect()
 }
 
+/// A restore has stopped them, and left a manifest or a unit's name aside.
+async fn has_stopped_components(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    for path in list_matching(remote, MANIFESTS_ASIDE, "*").await? {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        let is_manifest = name.starts_with("kube-") && name.strip_suffix(".yaml").is_some();
+        if name.strip_suffix(".unit").is_some()
+            || is_manifest && !has_path(remote, &format!("{MANIFESTS}/{name}")).await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Old data that restores have moved aside there, and how many bytes each holds.
 pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u64)>, StepFailure> {
     let settings = etcd_settings::settings(remote).await;
     let settings = settings.map_err(|e| StepFailure::from_host_io(&remote.name, e))?;
     let data_dir = settings.as_ref().and_then(EtcdSettings::data_dir);
-    let script = format!(
-        r#"for d in {}/member.before-*; do [ -d "$d" ] && echo "$(du -sk "$d" | cut -f 1) $d"; done; exit 0"#,
-        quote(data_dir.unwrap_or("/var/lib/etcd"))
-    );
-    let text = remote.script(&script).await?;
+    let paths = list_matching(
+        remote,
+        data_dir.unwrap_or("/var/lib/etcd"),
+        "member.before-*",
+    )
+    .await?;
+    if paths.is_empty() {
+        return Ok(Vec::new());
+    }
+    let argv = ["du", "-sk", "--"]
+        .into_iter()
+        .chain(paths.iter().map(String::as_str));
+    let text = remote.query(&Vec::from_iter(argv)).await?.output;
     Ok(text
         .lines()
-        .filter_map(|line| line.trim().split_once(' '))
+        .filter_map(|line| line.split_once('\t'))
         .filter_map(|(kib, path)| Some((path.to_owned(), kib.parse::<u64>().ok()? * 1024)))
         .collect())
 }

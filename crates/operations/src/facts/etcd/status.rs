@@ -1,5 +1,6 @@
 //! What `etcd status` shows.
 
+use crate::engine;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use futures::future::join_all;
@@ -114,7 +115,7 @@ pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, St
         if is_last || !view.stale && voters.has_quorum() || !view.quorum_is_running() {
             return Ok(view);
         }
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        engine::pause("an etcd leader", Duration::from_millis(250)).await;
     }
 }
 

@@ -10,7 +10,6 @@ pub mod parse_labels;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{PLANES, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
-use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
@@ -21,12 +20,12 @@ use kopsrun_runner::facts::FactCache;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Prints the machine ID, and what there is of a kubelet: images are copied together with their ID.
-const KUBELET: &str = concat!(
-    "cat /etc/machine-id; ls -d ",
+/// What a kubelet leaves. The machine ID alone says too little: images are copied together with it.
+const KUBELET_TRACES: [&str; 3] = [
     KUBELET_KUBECONFIG,
-    " /var/lib/kubelet/pki /var/lib/kubelet/pods 2>/dev/null; exit 0"
-);
+    "/var/lib/kubelet/pki",
+    "/var/lib/kubelet/pods",
+];
 
 impl From<KubeError> for StepFailure {
     fn from(error: KubeError) -> Self {
@@ -163,10 +162,12 @@ pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, 
 pub(crate) async fn read_kubelet_machine_id(
     machine: &RemoteHost,
 ) -> Result<Option<String>, StepFailure> {
-    let output = machine.script(KUBELET).await?;
-    let mut lines = output.lines();
-    let id = lines.next().unwrap_or_default().trim();
-    Ok(lines.next().map(|_| id.to_owned()))
+    let traces = [&["ls", "-d"][..], &KUBELET_TRACES].concat();
+    let (id, traces) = tokio::try_join!(
+        machine.query(&["cat", "/etc/machine-id"]),
+        machine.query(&traces)
+    )?;
+    Ok((!traces.output.is_empty()).then(|| id.output.trim().to_owned()))
 }
 
 /// The same, or who there is instead.

@@ -11,7 +11,7 @@ use crate::engine::run_identity::RunIdentity;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::status;
-use crate::facts::host::read_machine_id;
+use crate::facts::host::{has_path, read_machine_id, read_package_versions};
 use crate::facts::node::{self, api};
 use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
@@ -20,15 +20,14 @@ use crate::steps::labels_taints::is_plane_taint;
 use crate::steps::members;
 use crate::steps::{join, maintenance_cordon};
 use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
+use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use kopsrun_cluster::{ClusterView, ObservedMember};
 use kopsrun_journal::RunSummary;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Prints something where kubeadm has set up the kubelet, both are packages, and the runtime is containerd.
-const PACKAGES: &str = "[ -e /var/lib/kubelet/kubeadm-flags.env ] && systemctl is-active -q containerd && { dpkg -s kubeadm kubelet || rpm -q kubeadm kubelet; } >/dev/null 2>&1 && echo yes; exit 0";
 
 /// Has the addresses of the API servers that run.
 const API_SERVERS: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
@@ -248,11 +247,26 @@ impl<'a> LiveCluster<'a> {
         for host in &spec.control_plane_hosts {
             if node::find(self.site, &self.nodes, host).is_some_and(is_ready)
                 && let Ok(remote) = self.site.host(host).await
-                && let Ok(answer) = remote.script(PACKAGES).await
+                && let Ok(answer) = is_from_packages(&remote).await
             {
-                return !answer.trim().is_empty();
+                return answer;
             }
         }
         false
     }
+}
+
+/// kubeadm has set up the kubelet, both are packages, and the runtime is containerd.
+async fn is_from_packages(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let runtime = async {
+        Ok(remote
+            .query(&["systemctl", "is-active", "containerd"])
+            .await?)
+    };
+    let (has_flags, runtime, packages) = tokio::try_join!(
+        has_path(remote, KUBEADM_FLAGS),
+        runtime,
+        read_package_versions(remote, &["kubeadm", "kubelet"])
+    )?;
+    Ok(has_flags && runtime.is_success && packages.len() == 2)
 }

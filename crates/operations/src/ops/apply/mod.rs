@@ -20,7 +20,7 @@ pub use compare::{ClusterDrift, DifferenceKind, HostDifference};
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd, locks};
+use crate::engine::{Operation, OperationPlan, RunContext, StepFailure, StepsEnd, locks};
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::steps::create::{self, ClusterPresence};

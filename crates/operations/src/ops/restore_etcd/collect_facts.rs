@@ -5,7 +5,6 @@ use super::facts::{RestoreFacts, RestoreIntent};
 use super::{COMMAND, INTENT, RestoreEtcdOptions};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::engine::intents;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum::{LiveMember, MemberCensus, majority};

@@ -11,6 +11,7 @@ use crate::engine::host_files;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::status;
 use crate::facts::etcd::stored_data;
+use crate::facts::host::find_owning_packages;
 use crate::facts::node;
 use crate::facts::node::api;
 use kopsrun_backup::find_certificates::FileRights;
@@ -18,13 +19,8 @@ use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdBinaries;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::quote;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-
-/// Prints why the program `$p` can't be replaced.
-const FOREIGN: &str = r#"head -c 4 "$p" | grep -q ELF && "$p" --version | grep -q '^etcd Version' || echo "$p isn't etcd itself"
-if dpkg -S "$p" || rpm -qf "$p"; then owned=yes; fi >/dev/null 2>&1; [ -z "$owned" ] || echo "$p belongs to a package, whose next update would bring the old version back""#;
 
 pub(super) const ROLLBACK_NOTE: &str =
     "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --back";
@@ -78,6 +74,34 @@ pub(super) async fn members(
         )
     });
     Ok(members)
+}
+
+/// Why the host's etcd program can't be replaced.
+async fn check_program(host: &RestoreHost) -> Result<Vec<String>, StepFailure> {
+    let (remote, program) = (&host.remote, host.program.as_str());
+    let mut reasons = Vec::new();
+    // A script may start etcd, whatever its arguments are.
+    let is_binary = remote
+        .query(&["od", "-An", "-tx1", "-N4", "--", program])
+        .await?
+        .output
+        .trim()
+        == "7f 45 4c 46";
+    if !is_binary
+        || !remote
+            .query(&[program, "--version"])
+            .await?
+            .output
+            .contains("etcd Version")
+    {
+        reasons.push(format!("{program} isn't etcd itself"));
+    }
+    if !find_owning_packages(remote, &[program]).await?.is_empty() {
+        reasons.push(format!(
+            "{program} belongs to a package, whose next update would bring the old version back"
+        ));
+    }
+    Ok(reasons)
 }
 
 /// None unless it is healthy.
@@ -209,11 +233,7 @@ pub(super) async fn check_hosts(
             ));
         }
         if host.service.image().is_none() {
-            let foreign = host
-                .remote
-                .script(&format!("p={}; {FOREIGN}", quote(&host.program)))
-                .await?;
-            problems.extend(foreign.lines().map(|why| {
+            problems.extend(check_program(host).await?.iter().map(|why| {
                 format!("{name}: {why}: copy the etcd binary to /usr/local/bin and make {} start that copy", host.service.unit())
             }));
         }

@@ -7,7 +7,6 @@ use crate::steps::members;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::etcd::etcd_settings;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::quote;
 
 /// Searched on the host: the database may be too large to bring. These versions never store a promotion, so a free page says the same.
 pub(super) async fn check(
@@ -25,11 +24,12 @@ pub(super) async fn check(
         .await
         .ok()?;
     let settings = etcd_settings::settings(&remote).await.ok()??;
-    let script = format!(
-        r#"LC_ALL=C timeout 20 grep -zoE '"id":[0-9]+,"peerURLs":[^]]*],"isLearner":true' {}/member/snap/db | tr '\0' '\n' | sort -u"#,
-        quote(settings.data_dir()?)
-    );
-    let found = remote.script(&script).await.ok()?;
+    let database = format!("{}/member/snap/db", settings.data_dir()?);
+    let learner = r#""id":[0-9]+,"peerURLs":[^]]*],"isLearner":true"#;
+    let argv = [
+        "env", "LC_ALL=C", "timeout", "20", "grep", "-zoE", learner, "--", &database,
+    ];
+    let found = remote.query(&argv).await.ok()?.output;
     let voter = view
         .members
         .iter()

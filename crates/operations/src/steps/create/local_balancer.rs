@@ -1,7 +1,8 @@
 //! nginx on a worker node, between its clients and all API servers. Laid out as kubespray does it, so that
-//! [`crate::node::api_route::balancers`] keeps it up to date and `add-node` copies it.
+//! [`crate::steps::route::balancers`] keeps it up to date and `add-node` copies it.
 
 use crate::engine::StepFailure;
+use crate::facts::host::has_path;
 use crate::facts::urls::url_host;
 use constcat::concat;
 use kopsrun_cluster::RemoteHost;
@@ -11,8 +12,15 @@ use serde_json::json;
 
 const SETTINGS: &str = "/etc/nginx/nginx.conf";
 const MANIFEST: &str = concat!(MANIFESTS, "/nginx-proxy.yml");
-/// Prints a line where the machine has an nginx for something else.
-pub(super) const FIND_OTHER_NGINX: &str = "[ ! -e /etc/nginx/nginx.conf ] || grep -q kube_apiserver /etc/nginx/nginx.conf || echo other-nginx";
+
+/// The machine has an nginx for something else.
+pub(super) async fn has_other_nginx(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    Ok(has_path(remote, SETTINGS).await?
+        && !remote
+            .query(&["grep", "-q", "kube_apiserver", SETTINGS])
+            .await?
+            .is_success)
+}
 
 fn format_settings(addresses: &[String]) -> String {
     let servers = addresses.iter();
@@ -72,7 +80,7 @@ pub(super) async fn write_files(
     image: &str,
     addresses: &[String],
 ) -> Result<(), StepFailure> {
-    if !remote.script(FIND_OTHER_NGINX).await?.is_empty() {
+    if has_other_nginx(remote).await? {
         return Err(StepFailure::new(format!(
             "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",
             remote.name

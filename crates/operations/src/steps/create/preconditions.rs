@@ -2,7 +2,7 @@
 
 use super::create_context::{CreateContext, PlannedNode};
 use super::kubeadm_config::OLDEST_MINOR;
-use super::local_balancer::FIND_OTHER_NGINX;
+use super::local_balancer::has_other_nginx;
 use super::machine_state::CreationState;
 use super::ranges::{AddressRange, check_flannel, check_overlap, read_ranges};
 use super::steps::manifests::read_manifests;
@@ -10,18 +10,13 @@ use super::{ClusterPresence, ClusterSeed, RESET};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::facts::host::has_path;
 use crate::facts::node::kubeconfig::is_plain;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::steps::inspect_machine::NewMachineInspection;
 use futures::future::try_join_all;
-use kopsrun_cluster::quote;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-
-/// Prints a word for each problem.
-const INSPECT: &str = r#"command -v apt-get >/dev/null || command -v dnf >/dev/null || echo no-packages
-! command -v ip >/dev/null || ip -o addr show to "$address" | grep -q . || echo no-address
-[ -z "$name" ] || getent ahosts "$name" >/dev/null || echo no-name"#;
 
 pub(super) fn check_inventory(
     site: &ClusterSite,
@@ -178,26 +173,31 @@ async fn list_problems(
     let accepts_swap = creation.documents.kubelet["failSwapOn"] == false;
     let inspection = NewMachineInspection::read_from(&node.remote).await?;
     let mut problems = inspection.problems(&own.name, &[], accepts_swap);
-    let (name, nginx) = match &creation.spec.endpoint {
-        ApiEndpoint::External { host, .. } if host.parse::<IpAddr>().is_err() => {
-            (host.as_str(), "")
+    let remote = &node.remote;
+    if !has_path(remote, "/usr/bin/apt-get").await? && !has_path(remote, "/usr/bin/dnf").await? {
+        problems.push("it has neither apt nor dnf".to_owned());
+    }
+    // An empty machine may lack `ip`.
+    let interfaces = remote
+        .query(&["ip", "-o", "addr", "show", "to", address])
+        .await?;
+    if interfaces.is_success && interfaces.output.is_empty() {
+        problems.push(format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster"));
+    }
+    match &creation.spec.endpoint {
+        ApiEndpoint::External { host, .. }
+            if host.parse::<IpAddr>().is_err()
+                && !remote
+                    .query(&["getent", "ahosts", "--", host])
+                    .await?
+                    .is_success =>
+        {
+            problems.push(format!("it can't resolve the API endpoint {host}"));
         }
-        ApiEndpoint::LocalBalancer { .. } if !own.is_plane => ("", FIND_OTHER_NGINX),
-        _ => ("", ""),
-    };
-    let script = format!(
-        "address={}; name={}\n{INSPECT}\n{nginx}",
-        quote(address),
-        quote(name)
-    );
-    for word in node.remote.script(&script).await?.lines() {
-        problems.push(match word {
-            "no-packages" => "it has neither apt nor dnf".to_owned(),
-            "no-address" => format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster"),
-            "no-name" => format!("it can't resolve the API endpoint {name}"),
-            "other-nginx" => "the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned(),
-            _ => continue,
-        });
+        ApiEndpoint::LocalBalancer { .. } if !own.is_plane && has_other_nginx(remote).await? => {
+            problems.push("the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned());
+        }
+        _ => {}
     }
     for (variable, range) in ranges {
         if address.parse().is_ok_and(|address| range.contains(address)) {

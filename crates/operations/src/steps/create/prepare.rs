@@ -8,7 +8,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::engine::{PlanPart, RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::{api_route, node};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion, HostBundle};

@@ -4,6 +4,7 @@ pub mod capacity;
 mod classify_pods;
 mod explain_timeout;
 
+use crate::engine;
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 
 use crate::engine::{StepFailure, WaitControl};
@@ -243,7 +244,7 @@ impl ApiSilence {
         if error.is_final() || self.0.get_or_insert_with(Instant::now).elapsed() > SILENCE {
             return Err(error.into());
         }
-        tokio::time::sleep(PAUSE).await;
+        engine::pause("an API server", PAUSE).await;
         Ok(None)
     }
 }

@@ -1,7 +1,7 @@
 //! Empty machines get the packages that the cluster was created with. Copied binaries alone could never be upgraded.
 
 use super::choose_template::has_packages;
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::{RunContext, StepFailure};
 use crate::facts::spec::ClusterSpec;
 use crate::steps::create::{self, prepare::MachinePreparation};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;

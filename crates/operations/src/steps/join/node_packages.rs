@@ -4,6 +4,7 @@ use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::engine::host_files;
+use crate::facts::host::read_package_versions;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::{KUBERNETES_PACKAGES, NodePackage};
 use crate::steps::create::prepare::has_own_packages;
@@ -63,16 +64,8 @@ impl JoinContext {
                 .filter(|(_, one)| one.is_held)
                 .map(|(name, _)| name.clone()),
         );
-        let names = Vec::from_iter(missing.keys().map(|name| quote(name))).join(" ");
-        let query = format!(
-            r"dpkg-query -W -f '${{db:Status-Status}} ${{Package}} ${{Version}}\n' {names}; rpm -q --qf 'installed %{{NAME}} %{{VERSION}}-%{{RELEASE}}\n' {names}; exit 0"
-        );
-        let installed = new_node.remote.script(&query).await?;
-        let installed = BTreeMap::from_iter(
-            installed
-                .lines()
-                .filter_map(|line| line.strip_prefix("installed ")?.split_once(' ')),
-        );
+        let names = Vec::from_iter(missing.keys().map(String::as_str));
+        let installed = read_package_versions(&new_node.remote, &names).await?;
         let is_same_family = manager == self.peer.system.manager;
         missing.retain(|name, one| {
             installed.get(name.as_str()).is_none_or(|version| {

@@ -57,13 +57,7 @@ impl JoinContext {
     /// The machine can't get the sandbox image, without which no pod starts.
     pub(super) async fn provide_images(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let host = &new_node.host;
-        let sandbox = ImageName::parse(
-            new_node
-                .remote
-                .script(probe_pod::SANDBOX_IMAGE)
-                .await?
-                .trim(),
-        );
+        let sandbox = ImageName::parse(&probe_pod::read_sandbox_image(&new_node.remote).await?);
         let sandbox = sandbox.ok_or_else(|| {
             StepFailure::new(format!(
                 "{host}: the runtime's settings have no valid sandbox image"

@@ -1,8 +1,8 @@
 //! What kubespray takes for granted when it adds a node.
 
 use super::join_context::JoinContext;
+use crate::engine::StepFailure;
 use crate::engine::groups;
-use crate::engine::{SharedStep, StepFailure};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
 use crate::facts::node;
 use crate::steps::route::move_endpoint::EndpointMove;

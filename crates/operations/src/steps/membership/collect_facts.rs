@@ -7,6 +7,7 @@ use super::membership_context::TemplateMember;
 use super::plan::quorum_lost;
 use super::steps::prepare::find_docker_packages;
 use super::{issue_certificates, member_urls};
+use crate::engine;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{GROUP, is_member};
 use crate::engine::{RunContext, StepFailure};
@@ -110,7 +111,7 @@ pub(super) async fn majority(cx: &RunContext, access: &ClusterAccess) -> Result<
 /// Two looks at the cluster, a moment apart.
 async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
     let first = etcd.cluster_view().await?;
-    tokio::time::sleep(Duration::from_millis(150)).await;
+    engine::pause("a second look at etcd", Duration::from_millis(150)).await;
     let second = etcd.cluster_view().await?;
     let term = |view: &ClusterView| {
         view.members

@@ -14,12 +14,11 @@ pub use plan::{RemoveFacts, RemoveGoal};
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::engine::hooks::{self, HookFiles, HookMoment};
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::hooks::HookFiles;
+use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::api_route::former_address;
 use crate::facts::etcd::etcd_service::read_instances;
-use crate::facts::etcd::events;
 use crate::facts::host::read_machine_id;
 use crate::facts::kubelet;
 use crate::facts::machine::{check_node_layout, refuse_obstacles};
@@ -27,10 +26,7 @@ use crate::facts::node::{self, api};
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::steps::drain::{self, capacity};
 use crate::steps::maintenance_cordon;
-use crate::steps::membership::remove_member;
-use crate::steps::route::balancers::UpdateBalancers;
 use crate::steps::route::{self, RouteFindings};
-use crate::steps::update_apiservers::UpdateApiServers;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
@@ -39,7 +35,6 @@ use kopsrun_cluster::kube::{
     KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
 };
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use x509_parser::pem::Pem;

@@ -2,24 +2,21 @@
 //! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
 
 use super::STEP_FILE;
-use super::virtual_address;
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{PlanPart, RunContext, SharedStep, StepCheck, StepFailure};
-use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::facts::api_route::endpoint_change::EndpointChange;
 use crate::facts::api_route::{
-    CHANGED_KUBECONFIGS, NodeRoute, cluster_endpoint, is_ready, list_kubeconfigs, read_all,
+    CHANGED_KUBECONFIGS, NodeRoute, is_ready, list_kubeconfigs, read_all,
 };
 use crate::facts::machine::read_machine;
-use crate::facts::node::{self, api};
-use crate::facts::urls::{host_and_port, url_host};
+use crate::facts::node::{self};
+use crate::facts::urls::url_host;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
-use kopsrun_cluster::kube::{self, ConfigMap, KubeClient};
+use kopsrun_cluster::kube::{ConfigMap, KubeClient};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 

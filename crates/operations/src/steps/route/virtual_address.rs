@@ -6,21 +6,12 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route::NodeRoute;
-use crate::facts::host::list_addresses;
-use constcat::concat;
+use crate::facts::host::{has_path, list_addresses, list_matching};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::layout::KUBE_DIR;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, MANIFESTS};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Prints `runs` where keepalived or kube-vip may hold the address, `stopped` where one is only set up.
-const READ: &str = concat!(
-    "cd ",
-    KUBE_DIR,
-    r#" || exit 0
-if systemctl is-active -q keepalived || ls manifests/kube-vip.y*ml >/dev/null 2>&1; then echo runs
-elif [ -e /etc/keepalived/keepalived.conf ] || ls kube-vip.y*ml.stopped >/dev/null 2>&1; then echo stopped; fi"#
-);
 /// Pause and limit. kube-vip's lease lasts 15 s, VRRP takes 4.
 const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
@@ -44,7 +35,7 @@ pub(super) async fn observe(
     let Ok(remote) = cx.site.host(leaving).await else {
         return Ok(None);
     };
-    if remote.script(READ).await?.is_empty() {
+    if !may_hold_address(&remote).await? && !is_set_up(&remote).await? {
         return Ok(None);
     }
     Ok(Some(Arc::new(AddressHandOver {
@@ -60,6 +51,25 @@ pub(super) fn step(handover: &Arc<AddressHandOver>) -> SharedStep {
         .sentence("stop keepalived or kube-vip on it, and wait until another node takes over")
         .undo(undo)
         .bind_context(handover)
+}
+
+/// keepalived or kube-vip runs.
+async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    Ok(remote
+        .query(&["systemctl", "is-active", "keepalived"])
+        .await?
+        .is_success
+        || !list_matching(remote, MANIFESTS, "kube-vip.y*ml")
+            .await?
+            .is_empty())
+}
+
+/// One of them was stopped, maybe by an earlier run.
+async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    Ok(has_path(remote, "/etc/keepalived/keepalived.conf").await?
+        || !list_matching(remote, KUBE_DIR, "kube-vip.y*ml.stopped")
+            .await?
+            .is_empty())
 }
 
 async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
@@ -79,8 +89,7 @@ async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, Step
 }
 
 async fn check(handover: &AddressHandOver) -> Result<StepCheck, StepFailure> {
-    let is_done =
-        handover.leaving.script(READ).await? != "runs" && is_moved(handover).await?.is_ok();
+    let is_done = !may_hold_address(&handover.leaving).await? && is_moved(handover).await?.is_ok();
     Ok(StepCheck::done_if(
         is_done,
         "another node has the virtual IP",

@@ -12,14 +12,10 @@ use serde_json::Value as Json;
 use std::fmt::Write as _;
 use std::path::Path;
 
-/// Readable for all: apt downloads as another user.
-const MAKE_DIRECTORY: &str =
-    r#"d=$(mktemp -d /var/tmp/kopsrun-bundle.XXXXXX) && chmod 755 "$d" && echo "$d""#;
-
 pub(super) struct ConnectedMachine {
     remote: RemoteHost,
     pub(super) platform: MachinePlatform,
-    work: String,
+    directory: String,
     /// The variables of the script.
     settings: String,
 }
@@ -32,10 +28,14 @@ impl ConnectedMachine {
         minor: &str,
     ) -> Result<Self, StepFailure> {
         let platform = MachinePlatform::read_from(&remote).await?;
-        let work = remote.script(MAKE_DIRECTORY).await?.trim().to_owned();
+        let directory = remote
+            .command(&["mktemp", "-d", "/var/tmp/kopsrun-bundle.XXXXXX"])
+            .await?;
+        // Readable for all: apt downloads as another user.
+        remote.command(&["chmod", "755", "--", &directory]).await?;
         let settings = format!(
             "work={} manager={} platform=linux/{} repository={} minor={minor}",
-            quote(&work),
+            quote(&directory),
             platform.format.manager(),
             platform.architecture,
             quote(repository.trim_end_matches('/')),
@@ -43,7 +43,7 @@ impl ConnectedMachine {
         Ok(Self {
             remote,
             platform,
-            work,
+            directory,
             settings,
         })
     }
@@ -127,7 +127,7 @@ impl ConnectedMachine {
 
     /// `path`: below the work directory.
     pub(super) async fn fetch_file(&self, path: &str, to: &Path) -> Result<(), StepFailure> {
-        copy_binary::download_binary(&self.remote, &format!("{}/{path}", self.work), to).await
+        copy_binary::download_binary(&self.remote, &format!("{}/{path}", self.directory), to).await
     }
 }
 

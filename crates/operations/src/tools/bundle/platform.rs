@@ -5,11 +5,6 @@ use kopsrun_cluster::RemoteHost;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Minor releases of an RPM distribution share their packages. Ubuntu's 24.04 and 24.10 do not.
-const SCRIPT: &str = r#". /etc/os-release; release=${VERSION_ID:-${VERSION_CODENAME:-unknown}}
-case " $ID ${ID_LIKE:-} " in *" debian "*) manager=apt ;; *) manager=$(command -v dnf >/dev/null && echo dnf); release=${release%%.*} ;; esac
-echo "$ID $release $(uname -m) $manager""#;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum BundleFormat {
@@ -37,12 +32,42 @@ pub(super) struct MachinePlatform {
 
 impl MachinePlatform {
     pub(super) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        Self::parse(&remote.script(SCRIPT).await?).ok_or_else(|| {
+        let (system, machine, dnf) = tokio::try_join!(
+            remote.command(&["cat", "/etc/os-release"]),
+            remote.command(&["uname", "-m"]),
+            remote.stat("/usr/bin/dnf")
+        )?;
+        Self::from_os_release(&system, &machine, dnf.is_some()).ok_or_else(|| {
             StepFailure::new(format!(
                 "{}: bundles need a distribution with apt or dnf",
                 remote.name
             ))
         })
+    }
+
+    fn from_os_release(text: &str, machine: &str, has_dnf: bool) -> Option<Self> {
+        let value = |name: &str| {
+            let value = text
+                .lines()
+                .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+            value
+                .map(|value| value.trim_matches(['"', '\'']))
+                .filter(|value| !value.is_empty())
+        };
+        let (id, release) = (
+            value("ID")?,
+            value("VERSION_ID")
+                .or(value("VERSION_CODENAME"))
+                .unwrap_or("unknown"),
+        );
+        let mut family = value("ID_LIKE").unwrap_or_default().split(' ').chain([id]);
+        // Minor releases of an RPM distribution share their packages. Ubuntu's 24.04 and 24.10 do not.
+        let (release, manager) = if family.any(|name| name == "debian") {
+            (release, "apt")
+        } else {
+            (release.split('.').next()?, has_dnf.then_some("dnf")?)
+        };
+        Self::parse(&format!("{id} {release} {machine} {manager}"))
     }
 
     /// The words become part of a file name on the controller.
@@ -78,6 +103,18 @@ impl fmt::Display for MachinePlatform {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_rpm_distributions_share_packages_between_minor_releases() {
+        let read = |text, has_dnf| {
+            Some(MachinePlatform::from_os_release(text, "x86_64", has_dnf)?.to_string())
+        };
+        let ubuntu = read("ID=ubuntu\nID_LIKE=debian\nVERSION_ID=\"24.04\"", false);
+        assert_eq!(ubuntu.as_deref(), Some("ubuntu 24.04 amd64"));
+        let rocky = "ID_LIKE=\"rhel fedora\"\nID=\"rocky\"\nVERSION_ID=\"9.4\"";
+        assert_eq!(read(rocky, true).as_deref(), Some("rocky 9 amd64"));
+        assert_eq!(read(rocky, false), None);
+    }
 
     #[test]
     fn only_plain_words_and_known_managers_are_a_platform() {

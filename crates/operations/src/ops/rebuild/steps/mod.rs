@@ -9,6 +9,7 @@ mod webhooks;
 mod workloads;
 
 use super::set_contents::SetContents;
+use crate::engine;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::node::{self, api};
@@ -109,7 +110,11 @@ impl RebuildContext {
                 .await
             {
                 Err(_) if attempt < WRITE_ATTEMPTS => {
-                    tokio::time::sleep(Duration::from_millis(500)).await;
+                    engine::pause(
+                        "another try to write the object",
+                        Duration::from_millis(500),
+                    )
+                    .await;
                 }
                 result => return result,
             }

@@ -1,11 +1,13 @@
 //! Kubelets and kube-proxy forget the cluster of before.
 
+use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
+use crate::steps::supervise;
 use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
@@ -36,7 +38,7 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
         let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
             return Ok(false);
         };
-        let proxy = restart_proxy(&remote, &machine).await;
+        let proxy = restart_proxy(&restore.cx, &remote, &machine).await;
         remote.control_unit("restart", &kubelet.name).await?;
         proxy.map(|()| true)
     });
@@ -69,12 +71,16 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
 
 /// kube-proxy would find out by itself, but after an outage it asks only every 30 to 60 s, and until then no new Service works on its
 /// node. Its rules stay while it restarts. One that is a pod is started again by its kubelet.
-async fn restart_proxy(remote: &RemoteHost, machine: &MachineModel) -> Result<(), StepFailure> {
+async fn restart_proxy(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<(), StepFailure> {
     if let Some(proxy) = machine
         .component(ComponentKind::KubeProxy)
         .filter(|one| one.is_active)
     {
-        remote.restart_component(proxy).await?;
+        supervise::restart(cx, remote, std::slice::from_ref(proxy)).await?;
     }
     for process in machine.system_pod_processes(ComponentKind::KubeProxy) {
         remote

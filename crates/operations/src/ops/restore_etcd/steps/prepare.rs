@@ -3,14 +3,13 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::certs::etcd_files::named_paths;
-use crate::facts::copy_binary::SHA256;
 use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::host::read_checksums;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::wording::count_of;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_backup::archive::digest;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::quote;
 use kopsrun_journal::{MessageLevel, NullSink};
 use std::collections::BTreeMap;
 
@@ -85,12 +84,7 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
     for (from, to) in &host.bring {
         let (sum, _) = digest(from)
             .map_err(|error| StepFailure::new(format!("{}: {error}", from.display())))?;
-        if !host
-            .remote
-            .script(&format!("{SHA256}; sha256 {}; exit 0", quote(to)))
-            .await?
-            .starts_with(&sum)
-        {
+        if read_checksums(&host.remote, &[to]).await?.get(to) != Some(&sum) {
             return Ok(Some("etcd binaries that match the snapshot version"));
         }
     }

@@ -4,6 +4,7 @@ use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::copy_binary::SHA256;
+use crate::facts::host::read_checksums;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::NodeProgram;
@@ -263,12 +264,8 @@ async fn find_missing_programs<'a>(
     if wanted.is_empty() {
         return Ok(wanted);
     }
-    let paths = Vec::from_iter(wanted.iter().map(|one| quote(&one.path))).join(" ");
-    let script = format!(
-        r#"{SHA256}; for p in {paths}; do [ ! -f "$p" ] || echo "$(sha256 "$p") $p"; done"#
-    );
-    let there = new_node.remote.script(&script).await?;
-    let there = BTreeSet::from_iter(there.lines().filter_map(|line| line.split_once(' ')));
-    wanted.retain(|one| !there.contains(&(one.sha256.as_str(), &*one.path)));
+    let paths = Vec::from_iter(wanted.iter().map(|one| &*one.path));
+    let there = read_checksums(&new_node.remote, &paths).await?;
+    wanted.retain(|one| there.get(&*one.path) != Some(&one.sha256));
     Ok(wanted)
 }

@@ -1,6 +1,7 @@
 //! The learner gets all data before it votes.
 
 use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
+use crate::engine;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::steps::membership::membership_context::MembershipContext;
@@ -36,7 +37,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
             Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
         }
         if sample + 1 < SAMPLES {
-            tokio::time::sleep(BETWEEN).await;
+            engine::pause("another look at the learner", BETWEEN).await;
         }
     }
     Ok(StepCheck::Done(format!(

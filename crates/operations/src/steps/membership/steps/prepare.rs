@@ -5,6 +5,7 @@ use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::copy_binary;
+use crate::facts::host::find_owning_packages;
 use crate::steps::membership::membership_context::{MembershipContext, TemplateMember};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::EventSink;
@@ -74,22 +75,11 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 pub(in crate::steps::membership) async fn find_docker_packages(
     remote: &RemoteHost,
 ) -> Result<Vec<String>, StepFailure> {
-    let script = r#"for p in $(command -v dockerd) $(command -v docker); do
-  dpkg -S "$p" | cut -d: -f1 | grep . || { rpm -qf "$p" >/dev/null && rpm -qf --qf '%{NAME}\n' "$p"; }
-done 2>/dev/null | sort -u"#;
-    let is_name = |name: &&str| {
-        name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
-            && name
-                .chars()
-                .all(|letter| letter.is_ascii_alphanumeric() || "+-._".contains(letter))
-    };
-    Ok(remote
-        .script(script)
+    let programs = ["/usr/sbin/dockerd", "/usr/bin/dockerd", "/usr/bin/docker"];
+    Ok(find_owning_packages(remote, &programs)
         .await?
-        .lines()
-        .filter(is_name)
+        .into_iter()
         .take(2)
-        .map(str::to_owned)
         .collect())
 }
 

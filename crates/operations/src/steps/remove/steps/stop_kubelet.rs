@@ -16,12 +16,11 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let services = removal.services().join(" ");
-    let script = format!(
-        "systemctl is-active {services}; systemctl is-enabled {services} 2>/dev/null; exit 0"
-    );
-    let output = removal.machine()?.script(&script).await?;
-    let words: Vec<&str> = output.split_whitespace().collect();
+    let (machine, services) = (removal.machine()?, removal.services());
+    let [active, enabled] =
+        ["is-active", "is-enabled"].map(|verb| [&["systemctl", verb][..], &services].concat());
+    let (active, enabled) = tokio::try_join!(machine.query(&active), machine.query(&enabled))?;
+    let words = Vec::from_iter(active.output.lines().chain(enabled.output.lines()));
     let comes_back = words
         .iter()
         .any(|word| matches!(*word, "active" | "activating" | "reloading" | "enabled"));

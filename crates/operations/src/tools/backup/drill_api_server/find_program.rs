@@ -1,10 +1,11 @@
 //! A kube-apiserver of the set's version. A node's program runs only on that node.
 
 use crate::tools::backup::drill::DrillPrograms;
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::layout::PROGRAM_DIRECTORIES;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
-use kopsrun_cluster::{RemoteHost, quote};
 use std::process::Stdio;
 use tokio::process::Command;
 
@@ -44,19 +45,12 @@ impl ApiServerProgram {
             .instances(ComponentKind::ApiServer)
             .filter_map(ComponentState::program_on_host);
         let installed = PROGRAM_DIRECTORIES.map(|directory| format!("{directory}/kube-apiserver"));
-        let paths: Vec<String> = own.chain(installed).map(|path| quote(&path)).collect();
-        let script = format!(
-            r#"for p in {}; do [ ! -x "$p" ] || echo "$p" $("$p" --version 2>/dev/null); done"#,
-            paths.join(" ")
-        );
-        let listed = remote.script(&script).await.ok()?;
-        let found = listed.lines().filter_map(|line| {
-            let (path, version) = line.split_once(' ')?;
-            Some(Self {
-                path: path.to_owned(),
-                version: EtcdVersion::parse(version)?,
-            })
+        let ask = own.chain(installed).map(async |path| {
+            let version = remote.query(&[&path, "--version"]).await.ok()?.output;
+            let version = EtcdVersion::parse(&version)?;
+            Some(Self { path, version })
         });
+        let found = join_all(Vec::from_iter(ask)).await.into_iter().flatten();
         choose_program(found.collect(), of_set)
     }
 }

@@ -4,6 +4,7 @@ use super::ApiDrillError;
 use super::credentials::DrillCredentials;
 use super::etcd_directory::EtcdDirectory;
 use super::find_program::ApiServerProgram;
+use crate::engine;
 use crate::engine::StepFailure;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::KernelState;
@@ -167,7 +168,7 @@ async fn wait_for_answer(
                 return Err(ApiDrillError::Unavailable(KILLED.to_owned()));
             }
             "" if begin.elapsed() < ANSWERS => {
-                sleep(PAUSE).await;
+                engine::pause("the temporary API server", PAUSE).await;
                 continue;
             }
             "" => why.to_string(),

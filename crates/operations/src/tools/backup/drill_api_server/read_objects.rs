@@ -1,5 +1,6 @@
 //! What a drill reads through the API server. Objects are counted and dropped; the snapshot says how many there must be.
 
+use crate::engine;
 use crate::engine::StepFailure;
 use kopsrun_backup::ApiServerReads;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
@@ -128,7 +129,7 @@ async fn read_page(kube: &KubeClient, path: &str) -> Result<Json, String> {
         if begin.elapsed() > PATIENCE {
             return Err(why);
         }
-        tokio::time::sleep(PAUSE).await;
+        engine::pause("the temporary API server", PAUSE).await;
     }
 }
 
