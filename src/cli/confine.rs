@@ -37,7 +37,7 @@ pub(crate) fn to_reading<T: Send>(
     playbooks: &[PathBuf],
     named: &[PathBuf],
     context: &CommandContext,
-    work: impl FnOnce() -> Result<T, CliFailure> + Send,
+    action: impl FnOnce() -> Result<T, CliFailure> + Send,
 ) -> Result<T, CliFailure> {
     let failed = |error: String| {
         let message = format!("lint can't restrict its own rights: {error}");
@@ -66,7 +66,7 @@ pub(crate) fn to_reading<T: Send>(
             let text = "This system has no Landlock, so a playbook can make lint show lines of any file that you can read.";
             warnings::show(text, context);
         }
-        work()
+        action()
     };
     std::thread::scope(|scope| {
         // As much as the main thread has: playbooks nest.

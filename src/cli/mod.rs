@@ -104,10 +104,12 @@ const WRONG_ANSIBLE_COMMAND_LINE: u8 = 2;
 /// Shows the mistake, or the help or version that was asked for.
 fn report_usage(error: &clap::Error, words: &[OsString]) -> ExitCode {
     let _closed = error.print();
-    ExitCode::from(match error.use_stderr() {
-        false => 0,
-        true if ansible_argv::is_ansible(words) => WRONG_ANSIBLE_COMMAND_LINE,
-        true => WRONG_COMMAND_LINE,
+    ExitCode::from(if !error.use_stderr() {
+        0
+    } else if ansible_argv::is_ansible(words) {
+        WRONG_ANSIBLE_COMMAND_LINE
+    } else {
+        WRONG_COMMAND_LINE
     })
 }
 
@@ -139,8 +141,8 @@ pub fn main() -> ExitCode {
             return failure.kind.into();
         }
     };
-    let work = std::panic::AssertUnwindSafe(|| dispatch(&cli.verb, &context));
-    match std::panic::catch_unwind(work) {
+    let run_command = std::panic::AssertUnwindSafe(|| dispatch(&cli.verb, &context));
+    match std::panic::catch_unwind(run_command) {
         // The panic has printed itself on standard error.
         Err(_) => ExitCode::from(UNEXPECTED),
         // However the command took the missing answer, the person has interrupted it.

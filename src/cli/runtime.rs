@@ -41,7 +41,7 @@ impl Drop for CommandRuntime {
 /// Runs the part of a command that talks to hosts. Ctrl-C cancels it through the context.
 pub(crate) fn block_on<T>(
     context: &CommandContext,
-    work: impl Future<Output = Result<T, CliFailure>>,
+    future: impl Future<Output = Result<T, CliFailure>>,
 ) -> Result<T, CliFailure> {
     let broken = |what: &str, error| CliFailure::new(ExitKind::Broken, format!("{what}: {error}"));
     let runtime = context.runtime.get_or_start();
@@ -52,7 +52,7 @@ pub(crate) fn block_on<T>(
         if is_supervised(context) {
             end_with_input(context.cancel.clone());
         }
-        let result = work.await;
+        let result = future.await;
         // The next part, or a command that this one starts, watches for itself.
         signals.abort();
         result

@@ -17,11 +17,11 @@ const NAMED: usize = 4;
 pub(crate) async fn with_notice<T>(
     site: &ClusterSite,
     context: &CommandContext,
-    work: impl Future<Output = T>,
+    future: impl Future<Output = T>,
 ) -> T {
     let is_for_program = context.format == OutputFormat::Json && !io::stderr().is_terminal();
     if context.quiet || is_for_program {
-        return work.await;
+        return future.await;
     }
     let notice = async {
         // The limit doesn't end while a person checks host keys.
@@ -32,7 +32,7 @@ pub(crate) async fn with_notice<T>(
         std::future::pending().await
     };
     tokio::select! {
-        result = work => result,
+        result = future => result,
         never = notice => never,
     }
 }

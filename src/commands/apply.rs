@@ -70,13 +70,11 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
         discard_edits: args.discard_edits,
         rolling: args.rolling.options(&site, context)?,
     };
-    match options.is_limited {
-        true if options.rolling.hosts.is_empty() => {
-            return Err(CliFailure::no_hosts(&site.inventory));
-        }
-        true => {}
+    if !options.is_limited {
         // A later run then counts as another try of this one, also with a changed inventory.
-        false => options.rolling.hosts.clear(),
+        options.rolling.hosts.clear();
+    } else if options.rolling.hosts.is_empty() {
+        return Err(CliFailure::no_hosts(&site.inventory));
     }
     operation.execute(options, args.rolling.mode(), &site, context)
 }

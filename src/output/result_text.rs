@@ -48,11 +48,12 @@ fn escape(text: &str, as_json: bool) -> Cow<'_, str> {
             continue;
         }
         let c = rest.chars().next().unwrap_or_default();
-        match as_json {
+        if rest.starts_with("\r\n") {
             // The end of a line that came from Windows.
-            _ if rest.starts_with("\r\n") => {}
-            true => out.push_str(&format!("\\u{:04x}", u32::from(c))),
-            false => out.extend(c.escape_default()),
+        } else if as_json {
+            out.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            out.extend(c.escape_default());
         }
         rest = &rest[c.len_utf8()..];
     }

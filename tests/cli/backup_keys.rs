@@ -183,8 +183,8 @@ fn a_directory_of_sets_is_as_foreign_as_a_store() {
     // A new controller needs only the set and its key.
     let other = ControllerHome::new();
     let there = format!("backup verify {set} --backups-dir {}", share.display());
-    let told = other.says(&there, 2, "signed by another controller");
-    assert!(!told.contains("trust SHA256"), "{told}");
+    let reported = other.says(&there, 2, "signed by another controller");
+    assert!(!reported.contains("trust SHA256"), "{reported}");
     let key = home.state("backup-key/identity.txt");
     other.says(
         &format!("{there} --identity {}", key.display()),

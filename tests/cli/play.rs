@@ -85,7 +85,7 @@ impl PlayCase {
 
     fn refusal(&self, ran: FinishedPlay) -> (u8, Vec<String>) {
         let error = ran.outcome.expect_err("something is wrong");
-        let told = error
+        let reported = error
             .faults()
             .iter()
             .map(|fault| {
@@ -101,7 +101,7 @@ impl PlayCase {
                 ))
             })
             .collect();
-        (error.exit_code(), told)
+        (error.exit_code(), reported)
     }
 }
 
@@ -126,10 +126,10 @@ async fn nothing_starts_when_anything_is_wrong() {
         "site.yml",
         "- hosts: a\n  gather_facts: false\n  tasks:\n    - command: 'true'\n- hosts: a\n  tasks:\n    - comand: x\n",
     )]);
-    let (code, told) = case.refusal(case.run().await);
+    let (code, reported) = case.refusal(case.run().await);
     assert_eq!(code, 4);
     assert_eq!(
-        told,
+        reported,
         ["site.yml:7:7: the module `comand` is not known [Did you mean `command`?]"]
     );
     assert!(case.here.tasks.lock().expect("fine").is_empty());
@@ -142,9 +142,9 @@ async fn a_limit_that_names_nobody_is_refused() {
         "- hosts: all\n  gather_facts: false\n  tasks: []\n",
     )]);
     case.request.limit = Some("nodde3".to_owned());
-    let (code, told) = case.refusal(case.run().await);
+    let (code, reported) = case.refusal(case.run().await);
     assert_eq!(code, 4);
-    assert!(told[0].contains("nodde3"), "{told:?}");
+    assert!(reported[0].contains("nodde3"), "{reported:?}");
 }
 
 #[tokio::test]
@@ -153,10 +153,10 @@ async fn a_handler_that_is_not_there_is_named_with_its_neighbours() {
         "site.yml",
         "- hosts: a\n  gather_facts: false\n  tasks:\n    - command: 'true'\n      notify: restart ectd\n  handlers:\n    - name: restart etcd\n      debug:\n",
     )]);
-    let (code, told) = case.refusal(case.run().await);
+    let (code, reported) = case.refusal(case.run().await);
     assert_eq!(code, 1);
     assert_eq!(
-        told,
+        reported,
         [
             "site.yml:5:15: no handler is named `restart ectd`, and none listens to it [Did you mean `restart etcd`?]"
         ]
@@ -343,9 +343,12 @@ async fn secrets_are_in_no_event() {
     )]);
     case.request.escalate.enabled = false;
     let ran = case.run().await;
-    let told = serde_json::to_string(&ran.events).expect("events are JSON");
-    assert!(!told.contains("hunter2"), "{told}");
-    assert!(told.contains("the output has been hidden"), "{told}");
+    let reported = serde_json::to_string(&ran.events).expect("events are JSON");
+    assert!(!reported.contains("hunter2"), "{reported}");
+    assert!(
+        reported.contains("the output has been hidden"),
+        "{reported}"
+    );
 }
 
 #[tokio::test]
@@ -508,10 +511,13 @@ async fn one_task_runs_on_a_pattern() {
         module: "comand".to_owned(),
         args: String::new(),
     };
-    let (code, told) = case.refusal(case.run().await);
+    let (code, reported) = case.refusal(case.run().await);
     assert_eq!(code, 4);
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told[0].contains("Did you mean `command`?"), "{told:?}");
+    assert_eq!(reported.len(), 2, "{reported:?}");
+    assert!(
+        reported[0].contains("Did you mean `command`?"),
+        "{reported:?}"
+    );
 }
 
 #[tokio::test]

@@ -31,11 +31,11 @@ impl Drop for Daemon {
 
 /// A token, and its line in the settings.
 fn person(case: &WrongInput, role: &str) -> (String, String) {
-    let told = case.kopsrun(&["serve", "token", role, "--role", role]).text;
-    let token = told
+    let reported = case.kopsrun(&["serve", "token", role, "--role", role]).text;
+    let token = reported
         .split_whitespace()
         .find(|word| word.starts_with("kops_"));
-    let line = told.lines().find(|line| line.contains("sha256:"));
+    let line = reported.lines().find(|line| line.contains("sha256:"));
     (
         token.expect("a token").to_owned(),
         line.expect("a hash").trim().to_owned(),

@@ -114,8 +114,8 @@ fn a_control_plane_node_is_exchanged_whenever_apply_is_killed() {
         .says(5, &["etcd would have 2 voters"]);
     assert_eq!(planned_titles(lab, &[]), [""; 0]);
 
-    let planes = ["node1", "node2", "node7"];
-    lab.declare(&planes, &["node4"]);
+    let control_planes = ["node1", "node2", "node7"];
+    lab.declare(&control_planes, &["node4"]);
     assert_eq!(
         planned_titles(lab, &["--prune"]),
         ["Join node7", "Remove node3"]
@@ -134,9 +134,13 @@ fn a_control_plane_node_is_exchanged_whenever_apply_is_killed() {
     lab.sh("node3", "test ! -e /etc/kubernetes/kubelet.conf");
     let unit = lab.sh("node2", "systemctl cat kube-apiserver");
     assert!(!unit.contains("10.99.0.13"), "{unit}");
-    ClusterCheck::new(&cluster, &planes, &["node1", "node2", "node4", "node7"])
-        .with_known_fault(STORED_LEARNER)
-        .assert_healthy("apply");
+    ClusterCheck::new(
+        &cluster,
+        &control_planes,
+        &["node1", "node2", "node4", "node7"],
+    )
+    .with_known_fault(STORED_LEARNER)
+    .assert_healthy("apply");
 }
 
 #[test]
@@ -220,7 +224,7 @@ impl Drop for BackgroundServer {
 /// For a cluster that `apply` has just made of node1 and node2. Changes nothing.
 pub fn settings_that_differ_are_reported(lab: &TestLab) {
     assert_in_line(lab);
-    for (declared, told) in [
+    for (declared, reported) in [
         (
             "kubelet_configuration: {maxPods: 150}",
             "kubelet_configuration.maxPods has 150",
@@ -242,7 +246,7 @@ pub fn settings_that_differ_are_reported(lab: &TestLab) {
         let file = lab.write("group_vars/kube_control_plane.yml", declared);
         for manner in ["--plan", "--yes"] {
             let ran = lab.kopsrun(&["apply", manner]);
-            assert!(!ran.says(2, &[told]).text().contains(MATCHES), "{ran}");
+            assert!(!ran.says(2, &[reported]).text().contains(MATCHES), "{ran}");
         }
         fs::remove_file(file).expect("removed");
     }

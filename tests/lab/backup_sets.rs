@@ -165,29 +165,39 @@ const ETCDCTL: &str = "ETCDCTL_API=3 /usr/local/bin/etcdctl --endpoints=https://
      --cacert=/etc/ssl/etcd/ssl/ca.pem --cert=/etc/ssl/etcd/ssl/admin-node1.pem --key=/etc/ssl/etcd/ssl/admin-node1-key.pem";
 
 fn a_set_is_complete(lab: &TestLab, set: &str) {
-    let told = manifest(lab, set);
-    assert_eq!(told["cluster"]["kube_system_uid"], UID);
-    assert_eq!(told["kubernetes_version"], "v1.31.4");
+    let recorded = manifest(lab, set);
+    assert_eq!(recorded["cluster"]["kube_system_uid"], UID);
+    assert_eq!(recorded["kubernetes_version"], "v1.31.4");
     assert_eq!(
-        told["cluster"]["etcd_cluster_id"],
-        told["snapshot"]["cluster_id"]
+        recorded["cluster"]["etcd_cluster_id"],
+        recorded["snapshot"]["cluster_id"]
     );
-    let authorities = told["cluster"]["authorities"].as_object().expect("a map");
+    let authorities = recorded["cluster"]["authorities"]
+        .as_object()
+        .expect("a map");
     assert!(
         authorities.contains_key("/etc/ssl/etcd/ssl/ca.pem"),
-        "{told:#}"
+        "{recorded:#}"
     );
     assert_eq!(
-        told["snapshot"]["members"]
+        recorded["snapshot"]["members"]
             .as_array()
             .expect("members")
             .len(),
         3
     );
-    assert!(told["snapshot"]["raft_index"].as_u64().expect("a number") > 40);
-    assert!(told["snapshot"]["hash_kv"]["hash"].is_u64(), "{told:#}");
+    assert!(
+        recorded["snapshot"]["raft_index"]
+            .as_u64()
+            .expect("a number")
+            > 40
+    );
+    assert!(
+        recorded["snapshot"]["hash_kv"]["hash"].is_u64(),
+        "{recorded:#}"
+    );
     let files = |node: usize| -> Vec<&str> {
-        let files = told["nodes"][node]["files"].as_array().expect("files");
+        let files = recorded["nodes"][node]["files"].as_array().expect("files");
         files.iter().filter_map(|f| f["path"].as_str()).collect()
     };
     for node in 0..3 {
@@ -455,9 +465,9 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
     let dir = backups(lab).join(set);
     let path = dir.join("manifest.json");
     crate::machines::remove_signature(&dir);
-    let told = manifest(lab, set);
-    let write = |told: &Value| {
-        fs::write(&path, serde_json::to_vec(told).expect("JSON")).expect("written");
+    let recorded = manifest(lab, set);
+    let write = |recorded: &Value| {
+        fs::write(&path, serde_json::to_vec(recorded).expect("JSON")).expect("written");
     };
     // Another cluster's manifest is honest about it.
     for (pointer, value, words) in [
@@ -472,7 +482,7 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
             "CA /etc/ssl/etcd/ssl/ca.pem has the key 0000",
         ),
     ] {
-        let mut other = told.clone();
+        let mut other = recorded.clone();
         *other.pointer_mut(pointer).expect("it is there") = value.into();
         write(&other);
         refused(lab, set, 2, &["it belongs to another cluster", words]);
@@ -481,7 +491,7 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
     let db = stranger(lab);
     let found = kopsrun::backup::snapshot::check(&db).expect("sound");
     let packed = zstd::encode_all(fs::File::open(&db).expect("there"), 3).expect("packed");
-    let mut other = told.clone();
+    let mut other = recorded.clone();
     let digest = |bytes: &[u8]| -> String {
         use sha2::Digest;
         hex::encode(sha2::Sha256::digest(bytes))
@@ -509,7 +519,7 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
         ],
     );
     fs::write(dir.join("snapshot.db.zst"), whole).expect("written");
-    write(&told);
+    write(&recorded);
     lab.succeed(&["backup", "drill", set])
         .says(0, &["VERIFIED"]);
 }
@@ -528,13 +538,13 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
         .status();
     assert!(copied.expect("cp").success());
     crate::machines::remove_signature(&other);
-    let mut told = manifest(lab, plain);
-    told["set"] = "cluster-20200101-000000".into();
-    told["taken"] = "2020-01-01T00:00:00Z".into();
-    told["cluster"]["kube_system_uid"] = "ffff".into();
+    let mut recorded = manifest(lab, plain);
+    recorded["set"] = "cluster-20200101-000000".into();
+    recorded["taken"] = "2020-01-01T00:00:00Z".into();
+    recorded["cluster"]["kube_system_uid"] = "ffff".into();
     fs::write(
         other.join("manifest.json"),
-        serde_json::to_vec(&told).expect("JSON"),
+        serde_json::to_vec(&recorded).expect("JSON"),
     )
     .expect("written");
 

@@ -95,9 +95,12 @@ fn is_whole(lab: &TestLab, when: &str) {
          [ \"$(openssl x509 -in $c -noout -pubkey)\" = \"$(openssl pkey -in ${{c%.pem}}-key.pem -pubout)\" ] || echo \"$c has another key\"; \
          done; cat $(ls member-*.pem admin-*.pem node-*.pem | grep -v key) | sha256sum"
     );
-    let told = NODES.map(|host| lab.sh(host, &check));
-    assert!(told[0].lines().count() == 1, "{when}: {}", told[0]);
-    assert!(told[1] == told[0] && told[2] == told[0], "{when}: {told:?}");
+    let reported = NODES.map(|host| lab.sh(host, &check));
+    assert!(reported[0].lines().count() == 1, "{when}: {}", reported[0]);
+    assert!(
+        reported[1] == reported[0] && reported[2] == reported[0],
+        "{when}: {reported:?}"
+    );
     lab.kopsrun(&["certs", "list", "--bad"]).says(0, &[]);
 }
 

@@ -89,7 +89,7 @@ fn every_fault_is_found_and_named() {
                 && one["state"] == state
                 && one["message"]
                     .as_str()
-                    .is_some_and(|told| told.contains(words))
+                    .is_some_and(|reported| reported.contains(words))
         };
         let one = found.iter().find(is_it);
         let one = one.unwrap_or_else(|| panic!("{about}, {what}: no '{words}' in: {ran}"));

@@ -20,9 +20,9 @@ pub fn all_run(lab: &TestLab, version: &str) {
 }
 
 /// Nothing that was acknowledged meanwhile is lost.
-fn while_a_writer_goes_on(lab: &TestLab, work: impl FnOnce() + Send) {
+fn while_a_writer_goes_on(lab: &TestLab, action: impl FnOnce() + Send) {
     let written = std::thread::scope(|threads| {
-        let (working, mut written) = (threads.spawn(work), Vec::new());
+        let (working, mut written) = (threads.spawn(action), Vec::new());
         while !working.is_finished() {
             let key = format!("write-{}", written.len());
             if NODES

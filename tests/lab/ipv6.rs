@@ -29,8 +29,8 @@ imageGCHighThresholdPercent: 100
 evictionHard: {memory.available: 1Mi, nodefs.available: 1Mi, imagefs.available: 1Mi}
 ";
 
-fn write_inventory(lab: &TestLab, planes: &[&str]) {
-    arrange(lab, planes, &["node4"], &[]);
+fn write_inventory(lab: &TestLab, control_planes: &[&str]) {
+    arrange(lab, control_planes, &["node4"], &[]);
     for file in [lab.inventory(), lab.known_hosts()] {
         let text = fs::read_to_string(&file).expect("a file");
         fs::write(&file, text.replace("10.99.0.", "fd00::")).expect("written");

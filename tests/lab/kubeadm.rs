@@ -34,14 +34,14 @@ fn cluster(name: &str, made: &[&str]) -> TestLab {
 fn a_cluster_of_kubeadm_grows() {
     let lab = cluster("kubeadm", &HOSTS[..1]);
     let begin = Instant::now();
-    let told = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
+    let print_time = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
 
     a_first_worker_joins_and_gets_no_keys_of_the_control_plane(&lab);
-    told("a worker");
+    print_time("a worker");
     init_reads_the_kubeconfig(&lab);
-    for planes in 2..=3 {
-        a_control_plane_joins_with_its_member_of_etcd(&lab, &HOSTS[..planes]);
-        told(HOSTS[planes - 1]);
+    for control_planes in 2..=3 {
+        a_control_plane_joins_with_its_member_of_etcd(&lab, &HOSTS[..control_planes]);
+        print_time(HOSTS[control_planes - 1]);
     }
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)
@@ -97,9 +97,9 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
         "cm/kube-proxy",
         "ds/kube-proxy",
     ]);
-    let planes = ["node2", "node3", "node5"];
-    arrange(&lab, &planes);
-    let check = ClusterCheck::of(&lab, &planes, &["node2", "node3", "node4", "node5"])
+    let control_planes = ["node2", "node3", "node5"];
+    arrange(&lab, &control_planes);
+    let check = ClusterCheck::of(&lab, &control_planes, &["node2", "node3", "node4", "node5"])
         .with_known_fault(STORED_LEARNER);
     check.assert_healthy("a replacement");
     if every_step() {
@@ -179,7 +179,7 @@ fn a_cluster_of_kubeadm_is_recovered_on_empty_machines() {
 }
 
 /// The lab's inventory with other groups.
-fn arrange(lab: &TestLab, planes: &[&str]) {
+fn arrange(lab: &TestLab, control_planes: &[&str]) {
     let text = fs::read_to_string(lab.inventory()).expect("an inventory");
     let (hosts, _) = text.split_once("\n  children:\n").expect("groups");
     let group = |name: &str, hosts: &[&str]| {
@@ -187,8 +187,8 @@ fn arrange(lab: &TestLab, planes: &[&str]) {
         format!("    {name}:\n      hosts:\n{}", hosts.collect::<String>())
     };
     let groups = [
-        group("etcd", planes),
-        group("kube_control_plane", planes),
+        group("etcd", control_planes),
+        group("kube_control_plane", control_planes),
         group("kube_node", &HOSTS[3..]),
     ];
     let text = format!("{hosts}\n  children:\n{}", groups.concat());
@@ -247,16 +247,16 @@ fn a_first_worker_joins_and_gets_no_keys_of_the_control_plane(lab: &TestLab) {
 }
 
 /// Its static pods are made as those of the first are, with certificates of its own.
-fn a_control_plane_joins_with_its_member_of_etcd(lab: &TestLab, planes: &[&str]) {
-    arrange(lab, planes);
-    let node = planes[planes.len() - 1];
+fn a_control_plane_joins_with_its_member_of_etcd(lab: &TestLab, control_planes: &[&str]) {
+    arrange(lab, control_planes);
+    let node = control_planes[control_planes.len() - 1];
     let add = ["add-node", node, "--yes", "--without-backup"];
     // Its kubelet is ready long before its API server is: who goes on may not take it for done.
     lab.kill_at(&add, ("step_started", &format!("join-{node}"), 0));
     lab.succeed(&add);
     let line = lab.run(&["kubectl", "get", "node", node, "--no-headers"]);
     assert!(!line.contains("SchedulingDisabled"), "{line}");
-    let voters = format!("{0} of {0} voters healthy", planes.len());
+    let voters = format!("{0} of {0} voters healthy", control_planes.len());
     lab.kopsrun(&["status"]).says(0, &[&voters]);
     let api = lab.sh(node, "curl -fsk https://127.0.0.1:6443/readyz");
     assert_eq!(api, "ok");

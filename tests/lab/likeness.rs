@@ -29,7 +29,7 @@ fn assert_healthy(cluster: &KubeCluster, after: &str) {
             "ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1 || true",
         );
     }
-    ClusterCheck::new(cluster, cluster.planes(), &nodes)
+    ClusterCheck::new(cluster, cluster.control_planes(), &nodes)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy(after);
 }

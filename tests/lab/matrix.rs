@@ -113,18 +113,22 @@ impl MatrixCell {
     }
 
     #[track_caller]
-    fn assert_whole(&self, planes: &[&str], workers: &[&str]) {
-        ClusterCheck::new(&self.cluster, planes, &[planes, workers].concat())
-            .with_known_fault(STORED_LEARNER)
-            .assert_healthy("the operation");
+    fn assert_whole(&self, control_planes: &[&str], workers: &[&str]) {
+        ClusterCheck::new(
+            &self.cluster,
+            control_planes,
+            &[control_planes, workers].concat(),
+        )
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("the operation");
     }
 
     /// The lab's kubectl would still ask there.
-    fn forget_host(&self, host: &str, planes: &[&str], workers: &[&str]) {
+    fn forget_host(&self, host: &str, control_planes: &[&str], workers: &[&str]) {
         if self.condition != OneDead {
             self.lab().sh(host, "rm -f /etc/kubernetes/admin.conf");
         }
-        arrange(self.lab(), planes, workers, &[]);
+        arrange(self.lab(), control_planes, workers, &[]);
     }
 
     fn damage_data(&self, host: &str) {
@@ -176,9 +180,9 @@ fn replace(mut cell: MatrixCell) {
         "delete-node",
     ];
     assert!(order.map(place).is_sorted(), "{record}");
-    let planes = ["node2", "node3", "node7"];
-    cell.forget_host("node1", &planes, &["node4"]);
-    cell.assert_whole(&planes, &["node4"]);
+    let control_planes = ["node2", "node3", "node7"];
+    cell.forget_host("node1", &control_planes, &["node4"]);
+    cell.assert_whole(&control_planes, &["node4"]);
 }
 
 /// etcd takes no new member beside a dead one, so then a worker comes, and the dead node leaves.
@@ -189,11 +193,11 @@ fn add_and_remove(mut cell: MatrixCell) {
         "host_vars/node7.yml",
         "racks: {rack: 'r{{ 3 + 4 }}'}\nnode_labels: '{{ racks }}'\n",
     );
-    let (planes, workers, leaves): (&[&str], &[&str], _) = match cell.condition {
+    let (control_planes, workers, leaves): (&[&str], &[&str], _) = match cell.condition {
         OneDead => (&PLANES, &["node4", "node7"], "node3"),
         _ => (&["node1", "node2", "node3", "node7"], &["node4"], "node1"),
     };
-    arrange(lab, planes, workers, &[]);
+    arrange(lab, control_planes, workers, &[]);
     if cell.condition == OneDead {
         cell.power_off("node3");
     }
@@ -201,7 +205,7 @@ fn add_and_remove(mut cell: MatrixCell) {
     if cell.condition == OneDead {
         cell.power_on("node3");
     }
-    cell.assert_whole(planes, workers);
+    cell.assert_whole(control_planes, workers);
     assert_eq!(
         cell.cluster
             .kubectl(&["get", "nodes", "-l", "rack=r7", "-o", "name"]),
@@ -215,13 +219,13 @@ fn add_and_remove(mut cell: MatrixCell) {
     } else {
         cell.carry_out(&line, 0);
     }
-    let planes: Vec<&str> = planes
+    let control_planes: Vec<&str> = control_planes
         .iter()
         .copied()
         .filter(|host| *host != leaves)
         .collect();
-    cell.forget_host(leaves, &planes, workers);
-    cell.assert_whole(&planes, workers);
+    cell.forget_host(leaves, &control_planes, workers);
+    cell.assert_whole(&control_planes, workers);
 }
 
 /// Beside a dead control-plane node it is refused.
@@ -542,9 +546,9 @@ fn the_address_of_kube_vip_moves_before_its_node_leaves() {
         "node4",
         "cd /etc/kubernetes; mv kubelet.conf.own kubelet.conf; systemctl restart kubelet",
     );
-    let planes = ["node1", "node2", "node7"];
-    cell.forget_host("node3", &planes, &["node4"]);
-    cell.assert_whole(&planes, &["node4"]);
+    let control_planes = ["node1", "node2", "node7"];
+    cell.forget_host("node3", &control_planes, &["node4"]);
+    cell.assert_whole(&control_planes, &["node4"]);
 }
 
 /// The inventory's node1 gets the machine, and so the address, of node7. The checker knows nodes by their addresses only.

@@ -22,7 +22,7 @@ fn a_node_that_cant_be_emptied_goes_back_into_service() {
     pods_that_never_end(&cluster);
     a_volume_that_never_comes_off(&cluster);
     a_deletion_that_a_finalizer_holds(&cluster);
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE[..3])
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE[..3])
         .assert_healthy("two runs that were undone");
 }
 
@@ -33,16 +33,16 @@ fn whatever_goes_wrong_a_later_run_completes() {
     notices_soon_that_a_host_is_gone(&cluster);
     cluster.serve_web();
     let begin = Instant::now();
-    let told = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
+    let print_time = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
 
     let node = a_second_operator_and_an_api_server_that_dies_in_mid_drain(&cluster);
-    told("a second operator, and an API server that dies in mid-drain");
+    print_time("a second operator, and an API server that dies in mid-drain");
     a_node_that_never_gets_ready(&cluster, node);
-    told("a node that never gets ready");
+    print_time("a node that never gets ready");
     ssh_that_is_lost_in_mid_join(&cluster, node);
-    told("SSH that is lost in mid-join");
+    print_time("SSH that is lost in mid-join");
     let gone = a_host_that_restarts_in_mid_operation(&cluster);
-    told("a host that restarts in mid-operation");
+    print_time("a host that restarts in mid-operation");
     let mut nodes = NODES.to_vec();
     nodes.retain(|node| *node != gone);
     ClusterCheck::new(&cluster, &PLANES, &nodes).assert_healthy("all of that");

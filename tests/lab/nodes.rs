@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 /// The lab's inventory with other groups, and with more variables for some hosts.
-pub fn arrange(lab: &TestLab, planes: &[&str], workers: &[&str], more: &[(&str, &str)]) {
+pub fn arrange(lab: &TestLab, control_planes: &[&str], workers: &[&str], more: &[(&str, &str)]) {
     let known = std::fs::read_to_string(lab.known_hosts()).unwrap_or_default();
     lab.write_inventory();
     // Keys of machines that were replaced since are known already.
@@ -44,8 +44,8 @@ pub fn arrange(lab: &TestLab, planes: &[&str], workers: &[&str], more: &[(&str, 
     };
     let text = format!(
         "{hosts}\n  children:\n{}{}{}",
-        group("etcd", planes),
-        group("kube_control_plane", planes),
+        group("etcd", control_planes),
+        group("kube_control_plane", control_planes),
         group("kube_node", workers)
     );
     std::fs::write(lab.inventory(), text).expect("written");
@@ -96,7 +96,7 @@ pub fn falls_silent(cluster: &KubeCluster, node: &str) {
 
 /// Whoever stays finds the API servers that it began with; these are all nodes.
 fn is_whole(cluster: &KubeCluster, nodes: &[&str], after: &str) {
-    ClusterCheck::new(cluster, cluster.planes(), nodes).assert_healthy(after);
+    ClusterCheck::new(cluster, cluster.control_planes(), nodes).assert_healthy(after);
 }
 
 /// A cluster with more machines, which aren't nodes yet. At no moment there are fewer than two replicas of an application, and nothing is
@@ -140,7 +140,12 @@ fn workers_are_added_and_a_healthy_one_moves_to_another_machine() {
 fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let workers = ["node4", "node5", "node6", "node7", "node8"];
-    arrange(lab, cluster.planes(), &workers, &[("node8", KUBEADM)]);
+    arrange(
+        lab,
+        cluster.control_planes(),
+        &workers,
+        &[("node8", KUBEADM)],
+    );
     // Only new kubelets read it.
     for worker in &workers[..3] {
         lab.sh(
@@ -181,7 +186,7 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
     assert!(left.contains("No such file"), "{left}");
     is_whole(
         cluster,
-        &[cluster.planes(), &workers].concat(),
+        &[cluster.control_planes(), &workers].concat(),
         "two new workers",
     );
 }
@@ -370,8 +375,8 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
             &format!("echo show servers state | {ask} | grep -o '10[.]99[.0-9]*' | sort | xargs"),
         )
     };
-    let planes = ["node1", "node2", "node3", "node9"];
-    arrange(lab, &planes, &["node4", "node5", "node6"], &[]);
+    let control_planes = ["node1", "node2", "node3", "node9"];
+    arrange(lab, &control_planes, &["node4", "node5", "node6"], &[]);
     let add = ["add-node", "node9", "--yes", "--without-backup"];
     whenever_it_is_killed(
         lab,
@@ -387,7 +392,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     let unit = lab.sh("node2", "systemctl cat kube-apiserver");
     assert!(unit.contains("https://10.99.0.19:2379"), "{unit}");
     let nodes = [&NODES[..], &["node9"]].concat();
-    ClusterCheck::new(cluster, &planes, &nodes)
+    ClusterCheck::new(cluster, &control_planes, &nodes)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a new control plane");
 
@@ -415,7 +420,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     lab.kopsrun(&["remove-node", "node2", "--yes", "--without-backup"])
         .says(5, &["2 voters would be left"]);
     lab.sh("node1", "rm -f /etc/kubernetes/admin.conf");
-    ClusterCheck::new(cluster, &planes[1..], &nodes[1..])
+    ClusterCheck::new(cluster, &control_planes[1..], &nodes[1..])
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a control plane's removal");
     assert_eq!(backends(), "10.99.0.12 10.99.0.13 10.99.0.19");
@@ -479,8 +484,8 @@ fn all_control_plane_nodes_of_kubeadm_move() {
 fn all_move(cluster: KubeCluster, workers: &[&str]) {
     let new = ["node7", "node8", "node9"];
     while_a_service_goes_on(cluster.with_successors(), &new, |cluster| {
-        let (lab, mut planes) = (&cluster.0, PLANES);
-        arrange(lab, &planes, workers, &[]);
+        let (lab, mut control_planes) = (&cluster.0, PLANES);
+        arrange(lab, &control_planes, workers, &[]);
         let with_keepalived = workers.contains(&"node6");
         if with_keepalived {
             the_only_holder_of_a_virtual_address_stays(lab);
@@ -510,12 +515,16 @@ fn all_move(cluster: KubeCluster, workers: &[&str]) {
                 );
             }
             lab.sh(old, "rm -f /etc/kubernetes/admin.conf");
-            planes[index] = new;
-            arrange(lab, &planes, workers, &[]);
+            control_planes[index] = new;
+            arrange(lab, &control_planes, workers, &[]);
         }
-        ClusterCheck::new(cluster, &planes, &[workers, &planes].concat())
-            .with_known_fault(STORED_LEARNER)
-            .assert_healthy("three moves");
+        ClusterCheck::new(
+            cluster,
+            &control_planes,
+            &[workers, &control_planes].concat(),
+        )
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("three moves");
     });
 }
 
@@ -525,14 +534,18 @@ fn operations_on_kubeadm_are_killed_after_each_step() {
     let mut cluster = KubeCluster::of_kubeadm("podkills", OLD, &NODES[..4]);
     cluster.0.more(&["node5"]);
     let lab = &cluster.0;
-    let killed = |line: &str, planes: &[&str], workers: &[&str]| {
+    let killed = |line: &str, control_planes: &[&str], workers: &[&str]| {
         let begin = Instant::now();
         lab.kill_after_each_step(&line.split(' ').chain(["--yes"]).collect::<Vec<_>>(), ANEW);
         println!("{:.0?}: {line}", begin.elapsed());
-        arrange(lab, planes, workers, &[]);
-        ClusterCheck::new(&cluster, planes, &[planes, workers].concat())
-            .with_known_fault(STORED_LEARNER)
-            .assert_healthy(line);
+        arrange(lab, control_planes, workers, &[]);
+        ClusterCheck::new(
+            &cluster,
+            control_planes,
+            &[control_planes, workers].concat(),
+        )
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy(line);
     };
     let four = ["node1", "node2", "node3", "node5"];
     arrange(lab, &PLANES, &["node4"], &[]);

@@ -224,9 +224,9 @@ fn killed_after_each_step_it_rebuilds_three_control_plane_nodes() {
     lab.run(&["rm", "node1"]);
     lab.run(&["replace", "node2"]);
     lab.run(&["empty", "node2"]);
-    let planes = ["node4", "node5", "node6"];
-    lab.more_empty(&planes);
-    lab.declare(&planes, &["node2"]);
+    let control_planes = ["node4", "node5", "node6"];
+    lab.more_empty(&control_planes);
+    lab.declare(&control_planes, &["node2"]);
     let words = ["rebuild", set, "--yes", "--accept-new-host-key=node2"];
     let steps = "mark-machines install-packages preflight seed-files compare-software restore-snapshot kubeadm-init \
         exempt-from-webhooks forget-old-machines kubeadm-upload join-nodes label-nodes verify-cluster workloads enforce-webhooks";
@@ -237,6 +237,6 @@ fn killed_after_each_step_it_rebuilds_three_control_plane_nodes() {
     eprintln!("{ran}");
     assert_restored(&lab, &token, &old_marks);
     kubectl(&lab, "delete validatingwebhookconfiguration policy");
-    ClusterCheck::of(&lab, &planes, &["node2", "node4", "node5", "node6"])
+    ClusterCheck::of(&lab, &control_planes, &["node2", "node4", "node5", "node6"])
         .assert_healthy("the kills");
 }

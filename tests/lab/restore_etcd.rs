@@ -153,9 +153,9 @@ fn another_clusters_set_is_refused(lab: &TestLab, set: &str) {
     let path = lab.state().join("backups").join(set).join("manifest.json");
     crate::machines::remove_signature(path.parent().expect("a set"));
     let whole = fs::read_to_string(&path).expect("read");
-    let mut told: Value = serde_json::from_str(&whole).expect("JSON");
-    told["cluster"]["authorities"]["/etc/ssl/etcd/ssl/ca.pem"] = "0000".into();
-    fs::write(&path, told.to_string()).expect("written");
+    let mut recorded: Value = serde_json::from_str(&whole).expect("JSON");
+    recorded["cluster"]["authorities"]["/etc/ssl/etcd/ssl/ca.pem"] = "0000".into();
+    fs::write(&path, recorded.to_string()).expect("written");
     restore(lab, set, &[]).says(5, &["is from another cluster", "--other-cluster"]);
     fs::write(&path, whole).expect("written");
 }

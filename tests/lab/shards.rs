@@ -183,13 +183,13 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
     dies.kill().expect("SIGKILL");
     let process = format!("process {}", dies.id());
     dies.wait().expect("it ends");
-    let told: Vec<FinishedCommand> = others.into_iter().map(end).collect();
+    let reported: Vec<FinishedCommand> = others.into_iter().map(end).collect();
     assert!(
-        told.iter().any(|ran| ran.text().contains(&process)),
+        reported.iter().any(|ran| ran.text().contains(&process)),
         "{}",
-        told[0]
+        reported[0]
     );
-    for ran in told {
+    for ran in reported {
         ran.says(1, &["shard", "same command again for all shards"]);
     }
     assert!(

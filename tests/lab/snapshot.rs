@@ -52,16 +52,16 @@ fn of(set: &BackupSet) -> (&SnapshotManifest, PathBuf) {
 }
 
 /// etcd's own tool says the same of the file.
-fn etcdutl_agrees(lab: &TestLab, file: &Path, told: &SnapshotManifest) {
+fn etcdutl_agrees(lab: &TestLab, file: &Path, recorded: &SnapshotManifest) {
     let programs = lab.run(&["fetch-etcd", "35"]);
     let mut command = Command::new(Path::new(programs.trim()).join("etcdutl"));
     let status = finish(command.args(["snapshot", "status", "-w", "json"]).arg(file));
     let status: Value =
         serde_json::from_str(status.says(0, &["hash"]).stdout.trim()).expect("JSON");
     let hash = status["hash"].as_u64().expect("a hash");
-    assert_eq!(format!("{hash:x}"), told.summary.hash);
-    assert_eq!(status["revision"].as_i64(), Some(told.summary.revision));
-    assert_eq!(status["totalKey"].as_u64(), Some(told.summary.pairs));
+    assert_eq!(format!("{hash:x}"), recorded.summary.hash);
+    assert_eq!(status["revision"].as_i64(), Some(recorded.summary.revision));
+    assert_eq!(status["totalKey"].as_u64(), Some(recorded.summary.pairs));
 }
 
 fn a_snapshot_is_what_etcd_says(version: &str) {
@@ -70,20 +70,20 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     let taken = lab.succeed(&["etcd", "snapshot", "--plain"]);
     taken.says(0, &[&format!("{LIVE} keys at revision"), "intact"]);
     let sets = snapshots(&lab);
-    let (told, file) = of(&sets[0]);
-    etcdutl_agrees(&lab, &file, told);
-    assert_eq!(told.summary.keys, LIVE);
-    let count = |what: &str| told.summary.resources.get(what).copied();
+    let (recorded, file) = of(&sets[0]);
+    etcdutl_agrees(&lab, &file, recorded);
+    assert_eq!(recorded.summary.keys, LIVE);
+    let count = |what: &str| recorded.summary.resources.get(what).copied();
     assert_eq!(count("pods"), Some(40));
     assert_eq!(count("nodes"), Some(7));
     assert_eq!(count("certificates.cert-manager.io"), Some(3));
     assert_eq!(count("other"), Some(1));
-    assert!(told.raft_index > 0 && !told.without_majority);
+    assert!(recorded.raft_index > 0 && !recorded.without_majority);
     // Nobody's leader is loaded with it.
     let status = lab.succeed(&["etcd", "status", "--output", "json"]);
     let status: Value = serde_json::from_str(&status.stdout).expect("JSON");
     let leader = status["view"]["leader"].as_str().expect("a leader");
-    assert_ne!(told.member_id, leader);
+    assert_ne!(recorded.member_id, leader);
     lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
     lab.succeed(&["backup", "list"])
         .says(0, &[&sets[0].manifest.set]);
@@ -233,9 +233,9 @@ fn writes_go_on_meanwhile(lab: &TestLab) {
         for _ in 0..3 {
             lab.succeed(&["etcd", "snapshot", "--plain"]);
             let sets = snapshots(lab);
-            let (told, file) = of(sets.last().expect("a set"));
-            assert!(told.summary.revision >= told.revision_before);
-            etcdutl_agrees(lab, &file, told);
+            let (recorded, file) = of(sets.last().expect("a set"));
+            assert!(recorded.summary.revision >= recorded.revision_before);
+            etcdutl_agrees(lab, &file, recorded);
         }
         lab.succeed(&["backup", "create"]);
         lab.succeed(&["backup", "drill"])

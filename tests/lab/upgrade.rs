@@ -165,14 +165,14 @@ fn a_node_with_a_dead_proxy_is_not_drained(cluster: &KubeCluster) {
 fn control_planes_whenever_kopsrun_is_killed(cluster: &KubeCluster, first: &str) {
     let lab = &cluster.0;
     let first = format!("upgrade-{first}");
-    let planes = upgrade(&["--limit", "node1,node2,node3"]);
+    let control_planes = upgrade(&["--limit", "node1,node2,node3"]);
     let moment = ("step_started", first.as_str(), 1500);
-    assert!(lab.kill_at(&planes, moment), "it was quicker");
+    assert!(lab.kill_at(&control_planes, moment), "it was quicker");
     if every_step() {
         // Each run compares what lies on the machines.
-        lab.kill_after_each_step(&planes, &["stage"]);
+        lab.kill_after_each_step(&control_planes, &["stage"]);
     } else {
-        lab.succeed(&planes);
+        lab.succeed(&control_planes);
     }
     assert_eq!(cluster.kubelets(), [[NEW; 3], [OLD; 3]].concat().join(" "));
     cluster.nobody_is_held();

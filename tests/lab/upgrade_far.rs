@@ -128,7 +128,8 @@ fn two_minor_versions_and_etcd_are_one_plan() {
         lab.sh("node1", "ls /var/lib/kopsrun/kubernetes"),
         format!("{NEW}\n{V1_35}")
     );
-    ClusterCheck::new(&cluster, cluster.planes(), &TWO).assert_healthy("an upgrade to 1.35");
+    ClusterCheck::new(&cluster, cluster.control_planes(), &TWO)
+        .assert_healthy("an upgrade to 1.35");
 }
 
 #[test]

@@ -65,15 +65,15 @@ pub fn run(round_trip: &str, pairs: &[&str]) -> Result<(), String> {
 }
 
 fn print_counts(counts: &SharedCounts) -> io::Result<()> {
-    let mut told = TrafficCounts::default();
-    count(counts, |counts| std::mem::swap(counts, &mut told));
-    let most = told.trips.values().max().copied().unwrap_or(0);
-    let all: u64 = told.trips.values().sum();
+    let mut taken = TrafficCounts::default();
+    count(counts, |counts| std::mem::swap(counts, &mut taken));
+    let most = taken.trips.values().max().copied().unwrap_or(0);
+    let all: u64 = taken.trips.values().sum();
     let mut out = io::stdout().lock();
     writeln!(
         out,
         "{{\"connections\": {}, \"up\": {}, \"down\": {}, \"trips\": {all}, \"most\": {most}}}",
-        told.connections, told.up, told.down
+        taken.connections, taken.up, taken.down
     )?;
     out.flush()
 }
@@ -127,7 +127,7 @@ fn connection(
     Some(())
 }
 
-/// Takes what comes and says when it arrives. `note` is told the size of each piece.
+/// Takes what comes and says when it arrives. `note` gets the size of each piece.
 fn read(
     mut from: TcpStream,
     half: Duration,
@@ -149,7 +149,7 @@ fn read(
     pieces
 }
 
-/// Hands each piece over when it is due. `note` is told its size just before: the answer may be there before this
+/// Hands each piece over when it is due. `note` gets its size just before: the answer may be there before this
 /// thread runs again.
 fn write(pieces: Receiver<DelayedPiece>, mut to: TcpStream, note: impl Fn(u64)) {
     for (due, bytes) in pieces {

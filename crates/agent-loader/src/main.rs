@@ -153,10 +153,10 @@ fn receive(own: ArgumentPath, name: ArgumentPath) -> Result<(), FailureText> {
         });
         write(STDOUT, MORE)?;
     }
-    let mut told = [0; 8];
-    read(&mut told)?;
+    let mut received = [0; 8];
+    read(&mut received)?;
     file?;
-    if sum.bytes() != told {
+    if sum.bytes() != received {
         return Err(DAMAGED);
     }
     // SAFETY: both are paths that end with a zero.

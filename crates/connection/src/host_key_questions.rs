@@ -108,12 +108,12 @@ impl HostKeyQuestions {
     pub(super) async fn limit_time<T>(
         &self,
         limit: Duration,
-        work: impl Future<Output = T>,
+        future: impl Future<Output = T>,
     ) -> Option<T> {
-        tokio::pin!(work);
+        tokio::pin!(future);
         loop {
             let answers_before = lock(&self.answers).len();
-            if let Ok(result) = timeout(limit, &mut work).await {
+            if let Ok(result) = timeout(limit, &mut future).await {
                 return Some(result);
             }
             drop(self.turn.lock().await);

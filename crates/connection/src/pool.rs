@@ -113,8 +113,12 @@ impl ConnectionPool {
     }
 
     /// None: `work` takes longer than `limit`. The time in which a person checks host keys doesn't count.
-    pub async fn limit_time<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-        self.0.questions.limit_time(limit, work).await
+    pub async fn limit_time<T>(
+        &self,
+        limit: Duration,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        self.0.questions.limit_time(limit, future).await
     }
 
     /// The link to a host that connects with its first use.

@@ -127,7 +127,7 @@ pub fn histories(name: &str, play: impl Fn(u64) + Sync) {
     let seeds: Range<u64> = chosen.unwrap_or(first..u64::MAX);
     let next = AtomicU64::new(seeds.start);
     let (played, begin) = (AtomicU64::new(0), Instant::now());
-    let work = || {
+    let job = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end || begin.elapsed() > limit {
@@ -143,7 +143,7 @@ pub fn histories(name: &str, play: impl Fn(u64) + Sync) {
     };
     thread::scope(|all| {
         let processors = thread::available_parallelism().map_or(1, usize::from);
-        (0..processors).for_each(|_| drop(all.spawn(work)));
+        (0..processors).for_each(|_| drop(all.spawn(job)));
     });
     eprintln!("{name}: {} histories", played.into_inner());
 }

@@ -132,7 +132,7 @@ impl Reporter {
             if let Some(why) = decision.held_back().filter(|_| !is_known) {
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), why);
             }
-            let record = match &decision.course {
+            let record = match &decision.next_action {
                 NextAction::Keep(record) => Some(record),
                 NextAction::Forget => None,
                 _ => records.get(node),
@@ -142,7 +142,7 @@ impl Reporter {
             }
             // Where something has to be taken back, the end of that is the news.
             if let (NextAction::Forget, Diagnosis::Well, Some(record)) =
-                (&decision.course, &decision.verdict, records.get(node))
+                (&decision.next_action, &decision.verdict, records.get(node))
             {
                 self.notifier.send_news(
                     NotifyOccasion::Recovered,
@@ -158,7 +158,7 @@ impl Reporter {
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);
             }
             if let (NextAction::Do { act, record }, Some(blocked)) =
-                (&decision.course, decision.blocked.first())
+                (&decision.next_action, decision.blocked.first())
             {
                 let what = self.describe_action(record, *act);
                 summary = format!(

@@ -62,10 +62,12 @@ impl WeeklyHours {
         let now = now.to_zoned(zone);
         let (at, today) = (now.time(), now.weekday());
         // From 22:00 to 05:00: in the morning, yesterday's night is the one that counts.
-        let (open, day) = match from <= to {
-            true => (from <= at && at < to, today),
-            false if at < to => (true, today.previous()),
-            false => (from <= at, today),
+        let (open, day) = if from <= to {
+            (from <= at && at < to, today)
+        } else if at < to {
+            (true, today.previous())
+        } else {
+            (from <= at, today)
         };
         Ok(open && (days.is_empty() || days.contains(&day)))
     }

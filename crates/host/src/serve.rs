@@ -318,11 +318,11 @@ impl AgentServer {
 
     /// Gives a task to a thread that waits for one, else to a new one: a thread with its stack and its arena of memory
     /// costs more than most tasks.
-    fn dispatch_task(self: &Arc<Self>, work: ThreadWork) -> io::Result<()> {
+    fn dispatch_task(self: &Arc<Self>, job: ThreadWork) -> io::Result<()> {
         let waiting = lock(&self.idle).as_mut().and_then(Vec::pop);
-        let mut work = match waiting {
-            None => work,
-            Some(thread) => match thread.send(work) {
+        let mut job = match waiting {
+            None => job,
+            Some(thread) => match thread.send(job) {
                 Ok(()) => return Ok(()),
                 Err(unsent) => unsent.0,
             },
@@ -330,13 +330,13 @@ impl AgentServer {
         let server = Arc::clone(self);
         let body = move || {
             loop {
-                let (id, begun) = (work.1.id, Instant::now());
-                let mut outcome = server.run(&work.0, work.1);
+                let (id, begun) = (job.1.id, Instant::now());
+                let mut outcome = server.run(&job.0, job.1);
                 outcome.micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
                 let next = server.wait_for_work();
                 server.finish(id, outcome);
                 match next.and_then(|next| next.recv().ok()) {
-                    Some(more) => work = more,
+                    Some(more) => job = more,
                     None => return,
                 }
             }

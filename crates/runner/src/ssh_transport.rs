@@ -1,4 +1,4 @@
-//! Hands on hosts through links.
+//! Runs tasks on hosts over SSH connections.
 
 use super::connection_words::connection_words;
 use super::profile::{HostActivity, RunProfile};

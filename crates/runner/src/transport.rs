@@ -143,7 +143,7 @@ pub struct TransportError {
     pub reachable: bool,
 }
 
-/// Hands on hosts.
+/// Runs tasks on hosts.
 pub trait HostTransport: Send + Sync {
     /// Run one task. Dropping the future ends the task's processes on the host.
     fn run<'a>(

@@ -226,15 +226,15 @@ impl<H: JobRunner> JobScheduler<H> {
         );
         let outcome = loop {
             let stop = CancellationToken::new();
-            let mut work =
+            let mut due_jobs =
                 self.job_runner
                     .carry_out(&schedule.run, turn.asked.as_deref(), stop.clone());
             let outcome = tokio::select! {
-                outcome = &mut work => outcome,
+                outcome = &mut due_jobs => outcome,
                 () = self.job_runner.leadership_lost() => {
                     // Another one may do it now. Ours is waited for, so that it never runs twice from here.
                     stop.cancel();
-                    let outcome = work.await;
+                    let outcome = due_jobs.await;
                     if outcome.code != Some(0) {
                         return;
                     }

@@ -178,8 +178,8 @@ impl JobRunner for SimulatedScheduler {
                 working.push(who.clone());
             }
             let _working = WorkInProgress(Arc::clone(&world), who.clone());
-            let work = sleep(Duration::from_secs(1 + world.roll(300)));
-            if stop.run_until_cancelled(work).await.is_none() {
+            let future = sleep(Duration::from_secs(1 + world.roll(300)));
+            if stop.run_until_cancelled(future).await.is_none() {
                 return CommandOutcome::default();
             }
             let now = world.now();

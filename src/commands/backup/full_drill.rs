@@ -88,7 +88,7 @@ impl<'a> FullDrill<'a> {
         machines.arg("_drill").args(&self.hosts);
         let mut machines = machines.spawn().map_err(lab_failure)?;
         let (input, output) = (machines.stdin.take(), machines.stdout.take());
-        let work = async {
+        let future = async {
             let measured = self
                 .context
                 .cancel
@@ -98,7 +98,7 @@ impl<'a> FullDrill<'a> {
             drop(input);
             measured.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
         };
-        let (measured, ()) = tokio::join!(work, relay_lines(machines.stderr.take(), sink));
+        let (measured, ()) = tokio::join!(future, relay_lines(machines.stderr.take(), sink));
         let ended = machines.wait().await.map_err(lab_failure)?;
         match measured {
             Ok(_) if !ended.success() => Err(StepFailure::new(

@@ -349,7 +349,7 @@ fn plan(
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
     let (settings, round) = evaluate_once(settings, operation, context)?;
-    let would = |decision: &&NodeDecision| matches!(decision.course, NextAction::Do { .. });
+    let would = |decision: &&NodeDecision| matches!(decision.next_action, NextAction::Do { .. });
     match context.format {
         OutputFormat::Json => context.print_json(&document(&settings, &round))?,
         OutputFormat::Text => context.print(&table(&settings, &round))?,
@@ -381,7 +381,7 @@ fn evaluate_once(
 }
 
 fn step(settings: &HealSettings, decision: &NodeDecision) -> Option<String> {
-    match &decision.course {
+    match &decision.next_action {
         NextAction::Do { record, act } => Some(describe(settings, record, *act)),
         _ => None,
     }
@@ -448,7 +448,7 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
     let rule = &settings.rules[decision.rule];
     let mut text = format!("{}: {}\n", args.node, decision.verdict);
     text.push_str(&format!("rule      {}\n", rule.name));
-    match (&decision.course, step(&settings, decision)) {
+    match (&decision.next_action, step(&settings, decision)) {
         (NextAction::Do { .. }, Some(step)) if decision.blocked.is_empty() => {
             text.push_str(&format!("next      {step}\n"));
         }

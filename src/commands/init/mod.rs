@@ -155,10 +155,10 @@ fn read_cluster(
 /// `init` changes nothing on hosts, so Ctrl-C waits for nothing.
 fn until_interrupt<T>(
     context: &CommandContext,
-    work: impl Future<Output = Result<T, CliFailure>>,
+    future: impl Future<Output = Result<T, CliFailure>>,
 ) -> Result<T, CliFailure> {
     block_on(context, async {
-        let result = context.cancel.run_until_cancelled(Box::pin(work)).await;
+        let result = context.cancel.run_until_cancelled(Box::pin(future)).await;
         result.unwrap_or_else(|| Err(CliFailure::new(ExitKind::Interrupted, "interrupted")))
     })
 }

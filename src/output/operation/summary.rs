@@ -72,10 +72,10 @@ impl OperationSummary {
         }
         // A task that failed can say the same, of its own file.
         if end != RunEnd::Refused && !(end == RunEnd::Done && says_unchanged) {
-            let work = self.describe_work(seconds);
+            let totals = self.describe_work(seconds);
             lines.push((
                 LineTone::Plain,
-                format!("{work}; record: kopsrun runs show {run}"),
+                format!("{totals}; record: kopsrun runs show {run}"),
             ));
         }
         lines

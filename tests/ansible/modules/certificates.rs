@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// A private key (`.key`) or certificate (`.crt`) in words, without what is random in it; none for other files.
-pub fn told(path: &Path) -> Option<String> {
+pub fn describe_certificate(path: &Path) -> Option<String> {
     match path.extension()?.to_str()? {
         "key" => {
             let text = std::fs::read_to_string(path).ok()?;

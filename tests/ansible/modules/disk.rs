@@ -53,8 +53,9 @@ fn add(root: &Path, dir: &Path, times: bool, state: &mut DiskState) {
             add(root, &path, times, state);
             "directory".to_owned()
         } else {
-            let told = archives::listed(&path).or_else(|| certificates::told(&path));
-            let content = told.unwrap_or_else(|| {
+            let description =
+                archives::listed(&path).or_else(|| certificates::describe_certificate(&path));
+            let content = description.unwrap_or_else(|| {
                 let bytes = fs::read(&path).expect("root may");
                 format!("{:?}", String::from_utf8_lossy(&bytes))
             });

@@ -205,9 +205,9 @@ fn compare(case: &ModuleCase, phase: &str, theirs: &Value, ours: &Value, faults:
         // Of a failure, playbooks read the words and the code.
         let about_now = phase == PHASES[0] && ABOUT_NOW.contains(&name.as_str());
         let of_failure = ["changed", "rc"].contains(&name.as_str());
-        let told = !case.ignore.contains(name) && !about_now && (!is_failure || of_failure);
+        let is_compared = !case.ignore.contains(name) && !about_now && (!is_failure || of_failure);
         let (expected, got) = (theirs.get(name), ours.get(name));
-        if told && expected != got && !(name == "diff" && same_diff(expected, got)) {
+        if is_compared && expected != got && !(name == "diff" && same_diff(expected, got)) {
             if let (Some(Value::Object(theirs)), Some(Value::Object(ours))) = (expected, got) {
                 let differing = theirs
                     .iter()

@@ -63,8 +63,8 @@ impl<'a> BackupController<'a> {
 
     /// The fingerprint of the key that signs what it puts into stores.
     fn key(&self) -> String {
-        let told = self.says(&["trust"], 0, &["this controller"]);
-        told.split(' ').next().expect("a word").to_owned()
+        let reported = self.says(&["trust"], 0, &["this controller"]);
+        reported.split(' ').next().expect("a word").to_owned()
     }
 
     /// A set with the archive of one node, of so many MiB that don't repeat.
@@ -238,8 +238,8 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
         "--store",
         other.path().to_str().expect("a path"),
     ];
-    let told = first.says(&copy, 0, &["write it down"]);
-    assert!(told.contains(&first.key()), "{told}");
+    let reported = first.says(&copy, 0, &["write it down"]);
+    assert!(reported.contains(&first.key()), "{reported}");
     let store = tempfile::tempdir().expect("a directory");
     let folder = store.path().join(SET);
     let store = store.path().to_str().expect("a path");

@@ -9,7 +9,7 @@ use std::process::Command;
 
 impl ClusterCheck<'_> {
     pub(super) fn etcd(&self) -> Vec<String> {
-        let first = &self.planes[0];
+        let first = &self.control_planes[0];
         let ask = |words: &[&str]| -> Value {
             let text = self.lab.etcdctl(first, &[words, &["-w", "json"]].concat());
             serde_json::from_str(&text).expect("JSON")
@@ -27,7 +27,7 @@ impl ClusterCheck<'_> {
             })
             .collect();
         let wanted = self
-            .planes
+            .control_planes
             .iter()
             .map(|host| format!("https://{}:2380", Self::address(host)));
         let wanted: BTreeSet<String> = wanted.collect();

@@ -20,7 +20,7 @@ pub const STORED_LEARNER: &str = "the stored member list has it as a learner";
 /// What a cluster should be.
 pub struct ClusterCheck<'a> {
     lab: &'a TestLab,
-    planes: Vec<String>,
+    control_planes: Vec<String>,
     nodes: Vec<String>,
     /// Findings that this scenario is known to have.
     known: Vec<&'static str>,
@@ -30,15 +30,15 @@ pub struct ClusterCheck<'a> {
 
 impl<'a> ClusterCheck<'a> {
     /// `planes` have the control plane and etcd, `nodes` are all that should be there.
-    pub fn new(cluster: &'a KubeCluster, planes: &[&str], nodes: &[&str]) -> Self {
-        Self::of(&cluster.0, planes, nodes)
+    pub fn new(cluster: &'a KubeCluster, control_planes: &[&str], nodes: &[&str]) -> Self {
+        Self::of(&cluster.0, control_planes, nodes)
     }
 
-    pub fn of(lab: &'a TestLab, planes: &[&str], nodes: &[&str]) -> Self {
+    pub fn of(lab: &'a TestLab, control_planes: &[&str], nodes: &[&str]) -> Self {
         let owned = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
         Self {
             lab,
-            planes: owned(planes),
+            control_planes: owned(control_planes),
             nodes: owned(nodes),
             known: Vec::new(),
             pod_seconds: 30,
@@ -138,10 +138,17 @@ impl<'a> ClusterCheck<'a> {
     }
 
     fn host(&self, host: &str) -> Vec<String> {
-        let planes: Vec<String> = self.planes.iter().map(|host| Self::address(host)).collect();
-        let is_plane = self.planes.iter().any(|plane| plane == host);
+        let control_planes: Vec<String> = self
+            .control_planes
+            .iter()
+            .map(|host| Self::address(host))
+            .collect();
+        let is_plane = self.control_planes.iter().any(|plane| plane == host);
         let plane = if is_plane { "yes" } else { "" };
-        let script = format!("plane={plane}; planes='{}'\n{HOST}", planes.join(" "));
+        let script = format!(
+            "plane={plane}; planes='{}'\n{HOST}",
+            control_planes.join(" ")
+        );
         let said = self.lab.sh(host, &script);
         said.lines().map(|line| format!("{host}: {line}")).collect()
     }

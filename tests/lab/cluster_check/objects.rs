@@ -42,7 +42,7 @@ impl ClusterCheck<'_> {
                 }
             }
             let labelled = text.contains("node-role.kubernetes.io/control-plane");
-            if labelled && !self.planes.contains(&host) {
+            if labelled && !self.control_planes.contains(&host) {
                 found.push(format!("{host} has the role of a control plane"));
             }
         }
@@ -69,7 +69,11 @@ impl ClusterCheck<'_> {
                     let text = object["data"].to_string();
                     let parts = text.split(|c: char| !(c.is_ascii_digit() || c == '.'));
                     for at in parts.filter(|part| part.starts_with("10.99.0.")) {
-                        if !self.planes.iter().any(|plane| Self::address(plane) == at) {
+                        if !self
+                            .control_planes
+                            .iter()
+                            .any(|plane| Self::address(plane) == at)
+                        {
                             found.push(format!("{name} names {at}, where no control plane is"));
                         }
                     }
@@ -83,13 +87,13 @@ impl ClusterCheck<'_> {
     /// Workers that don't renew their lease while this API server is stopped: they would become NotReady. Service layout only.
     pub fn workers_cut_off_without(&self, plane: &str) -> Vec<String> {
         let other = self
-            .planes
+            .control_planes
             .iter()
             .find(|other| *other != plane)
             .expect("a second one");
         let server = format!("--server=https://{}:6443", Self::address(other));
         let mut silent = self.nodes.clone();
-        silent.retain(|node| !self.planes.contains(node));
+        silent.retain(|node| !self.control_planes.contains(node));
         self.lab.sh(plane, "systemctl stop kube-apiserver");
         let stopped = Timestamp::now();
         // The lab's grace period for nodes.

@@ -109,14 +109,14 @@ fn members_come_back_whatever_happens() {
     lab.write("faults.yml", PLAYBOOK);
     lab.succeed(&["backup", "create"]);
     for number in 0..rounds {
-        let work = WORKS[dice.random_range(0..WORKS.len())];
+        let action = WORKS[dice.random_range(0..WORKS.len())];
         let at = dice.random_range(0..3);
         let (node, next) = (MEMBERS[at], MEMBERS[(at + 1) % 3]);
         let blow = TimedFault::new(&MEMBERS, &[LabFault::Etcd, LabFault::FullHost], &mut dice);
-        eprintln!("{number}: {work:?} of {node}, {blow:?}");
+        eprintln!("{number}: {action:?} of {node}, {blow:?}");
         let key = format!("round{number}");
         lab.etcdctl("node1", &["put", &key, "kept"]);
-        let (words, nothing_left) = work.prepare(&lab, number, node, next);
+        let (words, nothing_left) = action.prepare(&lab, number, node, next);
         let words: Vec<&str> = words.split(' ').collect();
         blow.strike(&lab, &words);
         finished(&lab, &words, nothing_left);

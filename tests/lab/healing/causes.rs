@@ -89,5 +89,5 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     daemon.kill();
     lab.sh("node6", "mv /root/host-local /opt/cni/bin");
     cluster.kubectl(&["delete", "pod", "a", "b", "--force"]);
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("healing");
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("healing");
 }

@@ -92,5 +92,6 @@ fn an_outage_is_announced_and_a_broken_node_is_set_up_again() {
     inbox.wait_for("node5: rule workers asks for manual action");
     inbox.wait_for("node5: the node is healthy again");
     daemon.kill();
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("reprovisioning");
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
+        .assert_healthy("reprovisioning");
 }

@@ -135,7 +135,8 @@ fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
         rights::an_agent_needs_no_more_than_its_manifests_give(&cluster);
         monitoring::prometheus_and_alertmanager_speak_of_nodes(&cluster);
     });
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("healing by alerts");
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
+        .assert_healthy("healing by alerts");
 }
 
 /// What other healers do in their own way.
@@ -195,7 +196,7 @@ fn sick_nodes_are_healed_and_everything_is_taken_back() {
     let (fewest, _) = watch.fewest();
     assert!(fewest >= 2, "{fewest} replicas at worst");
     another_daemon_goes_on_where_one_was_killed(&cluster, daemon);
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("healing");
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("healing");
 }
 
 fn a_plan_changes_nothing(cluster: &KubeCluster) {
@@ -211,8 +212,9 @@ fn a_plan_changes_nothing(cluster: &KubeCluster) {
     let ran = lab.kopsrun(&[
         "heal", "explain", "node4", "-c", "plan.yml", "--output", "json",
     ]);
-    let told: Value = serde_json::from_str(&ran.stdout).unwrap_or_else(|e| panic!("{e}: {ran}"));
-    assert_eq!(told["verdict"], "sick", "{ran}");
+    let reported: Value =
+        serde_json::from_str(&ran.stdout).unwrap_or_else(|e| panic!("{e}: {ran}"));
+    assert_eq!(reported["verdict"], "sick", "{ran}");
     assert_eq!(isolated(cluster, "node4"), [false, false]);
     fails(cluster, "node4", false);
 }
@@ -288,7 +290,7 @@ fn another_daemon_goes_on_where_one_was_killed(cluster: &KubeCluster, daemon: He
     cluster.until("node4 is being healed", || {
         let ran = lab.kopsrun(&["heal", "status", "--output", "json"]);
         serde_json::from_str::<Value>(&ran.stdout)
-            .is_ok_and(|told| told["incidents"]["node4"].is_object())
+            .is_ok_and(|reported| reported["incidents"]["node4"].is_object())
     });
     daemon.kill();
     cluster.until("node4 is well and back in service", || {

@@ -113,8 +113,8 @@ pub fn prometheus_and_alertmanager_speak_of_nodes(cluster: &KubeCluster) {
     // Nothing that it may do helps: people are told.
     let alerts = |of: &str| {
         let url = "http://127.0.0.1:9093/api/v2/alerts?active=true";
-        let told = finish(lab.inside("curl").args(["-sS", url])).stdout;
-        told.contains("kopsrun-heal-needs-human") && told.contains(of)
+        let reported = finish(lab.inside("curl").args(["-sS", url])).stdout;
+        reported.contains("kopsrun-heal-needs-human") && reported.contains(of)
     };
     cluster.until("Alertmanager knows that node5 needs a human", || {
         alerts("node5")

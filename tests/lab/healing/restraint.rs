@@ -59,5 +59,5 @@ fn a_gate_a_window_and_a_veto_hold_healing_back() {
     lab.sh("node4", "umount /mnt");
     cluster.until("it is over", || !status().contains("vetoed"));
     second.kill();
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("a veto");
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("a veto");
 }

@@ -10,17 +10,22 @@ pub struct EmptyMachines(pub TestLab);
 
 impl EmptyMachines {
     /// `name` is unique among the tests. `KubeCluster` asks node1 to node3, so these are the control-plane nodes of a scenario that uses it.
-    pub fn new(name: &str, planes: &[&str], workers: &[&str]) -> Self {
-        Self::with_version(name, V1_35, planes, workers)
+    pub fn new(name: &str, control_planes: &[&str], workers: &[&str]) -> Self {
+        Self::with_version(name, V1_35, control_planes, workers)
     }
 
     /// `V1_35` comes with 1.36 and flannel, all built with Go. `NEW` is conda-forge's, with a stand-in for the network add-on.
-    pub fn with_version(name: &str, version: &str, planes: &[&str], workers: &[&str]) -> Self {
-        let hosts = [planes, workers].concat();
+    pub fn with_version(
+        name: &str,
+        version: &str,
+        control_planes: &[&str],
+        workers: &[&str],
+    ) -> Self {
+        let hosts = [control_planes, workers].concat();
         let lab = TestLab::of(name, &hosts);
         lab.run(&[&["empty", version], &hosts[..]].concat());
         lab.write("group_vars/all/10-lab.yml", &lab.run(&["empty-vars"]));
-        lab.declare(planes, workers);
+        lab.declare(control_planes, workers);
         Self(lab)
     }
 
@@ -38,11 +43,11 @@ impl TestLab {
     }
 
     /// Writes the inventory with these hosts and no others.
-    pub fn declare(&self, planes: &[&str], workers: &[&str]) {
+    pub fn declare(&self, control_planes: &[&str], workers: &[&str]) {
         let known = self.known_hosts();
         let words = ["inventory", "--known-hosts", known.to_str().expect("text")];
-        let mut hosts = planes.to_vec();
-        hosts.extend(workers.iter().filter(|host| !planes.contains(host)));
+        let mut hosts = control_planes.to_vec();
+        hosts.extend(workers.iter().filter(|host| !control_planes.contains(host)));
         // A controller remembers the keys of hosts that have left its inventory.
         let before = fs::read_to_string(&known).unwrap_or_default();
         let text = self.run(&[&words[..], &hosts].concat());
@@ -57,8 +62,8 @@ impl TestLab {
         let (head, _) = text.split_once("  children:\n").expect("groups");
         let mut text = format!("{head}  children:\n");
         for (group, hosts) in [
-            ("etcd", planes),
-            ("kube_control_plane", planes),
+            ("etcd", control_planes),
+            ("kube_control_plane", control_planes),
             ("kube_node", workers),
         ] {
             let hosts = Vec::from_iter(hosts.iter().map(|host| format!("{host}: {{}}"))).join(", ");

@@ -56,7 +56,7 @@ struct KubectlClient {
     /// Where the credentials are.
     dir: PathBuf,
     /// How many of `SERVERS` there are.
-    planes: usize,
+    control_planes: usize,
     /// The API server that answered last.
     server: Arc<AtomicUsize>,
 }
@@ -79,7 +79,7 @@ impl KubectlClient {
             network: format!("--net=/run/netns/lab.{}", lab.lab_name()),
             kubectl: format!("{}/kubectl", lab.run(&["fetch-kubernetes"]).trim_end()),
             dir,
-            planes: lab
+            control_planes: lab
                 .names()
                 .iter()
                 .filter(|name| PLANES.contains(&name.as_str()))
@@ -95,7 +95,7 @@ impl KubectlClient {
             .args([&self.network, &self.kubectl, "--kubeconfig=admin.conf"])
             .arg(format!(
                 "--server=https://{}:6443",
-                SERVERS[server % self.planes]
+                SERVERS[server % self.control_planes]
             ))
             .args(words)
             .env("HOME", &self.dir)
@@ -177,13 +177,13 @@ impl KubeCluster {
 
     /// node7 is asked too: it will be a control-plane node.
     pub fn with_successors(mut self) -> Self {
-        self.1.planes = SERVERS.len();
+        self.1.control_planes = SERVERS.len();
         self
     }
 
     /// The control-plane nodes that it began with.
-    pub fn planes(&self) -> &'static [&'static str] {
-        &PLANES[..self.1.planes.min(PLANES.len())]
+    pub fn control_planes(&self) -> &'static [&'static str] {
+        &PLANES[..self.1.control_planes.min(PLANES.len())]
     }
 
     /// Its control-plane nodes, those of `hosts` up to node3, have systemd units.
@@ -231,7 +231,7 @@ impl KubeCluster {
 
     /// The application runs, on workers only.
     pub fn serve_web(&self) {
-        for plane in self.planes() {
+        for plane in self.control_planes() {
             let taint = "node-role.kubernetes.io/control-plane:NoSchedule";
             self.0.succeed(&["node", "taint", plane, taint]);
         }
@@ -313,7 +313,7 @@ impl ReplicaWatch {
             KubectlWatch { child, seeing }
         };
         Self {
-            watches: (0..cluster.1.planes).map(watch).collect(),
+            watches: (0..cluster.1.control_planes).map(watch).collect(),
             stopped,
             seen,
         }
@@ -352,9 +352,9 @@ impl ObjectWriter {
                 }
                 let begin = Instant::now();
                 let name = format!("write-{number}");
-                let mut servers = number..number + client.planes;
-                let taken =
-                    servers.any(|server| creator.create(SERVERS[server % client.planes], &name));
+                let mut servers = number..number + client.control_planes;
+                let taken = servers
+                    .any(|server| creator.create(SERVERS[server % client.control_planes], &name));
                 gap = gap.max(last.elapsed());
                 if taken {
                     written.insert(name);

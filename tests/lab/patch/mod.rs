@@ -30,7 +30,7 @@ fn one_worker_reboots_and_one_restarts_its_services() {
     while_a_service_goes_on(KubeCluster::with_one_plane("patch"), &[], |cluster| {
         cluster.apply(RETURNS);
         security_updates_are_installed(cluster, &["node4", "node5"]);
-        ClusterCheck::new(cluster, cluster.planes(), &ONE_PLANE).assert_healthy("patches");
+        ClusterCheck::new(cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("patches");
     });
 }
 
@@ -49,7 +49,7 @@ fn six_nodes_are_patched() {
             "held\n21"
         );
         dnf_keeps_to_its_excludes(lab);
-        ClusterCheck::new(cluster, cluster.planes(), &NODES).assert_healthy("patches");
+        ClusterCheck::new(cluster, cluster.control_planes(), &NODES).assert_healthy("patches");
     });
 }
 

@@ -42,7 +42,7 @@ fn k0sctl_and_talos_let_a_second_run_in() {
 
     signal(&first, "CONT");
     let ended = first.wait_with_output().expect("it ends");
-    let told = String::from_utf8_lossy(&ended.stdout);
-    assert!(ended.status.success(), "the first goes on: {told}");
+    let reported = String::from_utf8_lossy(&ended.stdout);
+    assert!(ended.status.success(), "the first goes on: {reported}");
     cluster.is_whole(["node1", "node2", "node3"], "after both");
 }

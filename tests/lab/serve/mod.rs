@@ -197,7 +197,7 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
     );
     // The checker wants no agent on any host, and a daemon keeps its own.
     one.kill();
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE)
+    ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
         .assert_healthy("a drain from the browser");
     let one = first(&cluster, &tokens);
     a_task_that_is_resumed_is_a_new_run(&one);

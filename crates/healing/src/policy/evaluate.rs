@@ -41,7 +41,7 @@ pub struct NodeDecision {
     pub node: String,
     pub rule: usize,
     pub verdict: Diagnosis,
-    pub course: NextAction,
+    pub next_action: NextAction,
     /// The guards that forbid the act, in their order. Empty: it may be done.
     pub blocked: Vec<BlockedByGuard>,
     /// A person has paused its healing.
@@ -72,7 +72,7 @@ impl NodeDecision {
 
     /// The act that may be done now, with what has to be written first.
     pub fn allowed_action(&self) -> Option<(&NodeIncident, HealingAction)> {
-        match &self.course {
+        match &self.next_action {
             NextAction::Do { record, act } if self.blocked.is_empty() => Some((record, *act)),
             _ => None,
         }
@@ -128,8 +128,8 @@ pub fn evaluate(
         let asked = asked.filter(|wish| {
             wish.is_valid(around.now) && (wish.force || *verdict != Diagnosis::Well)
         });
-        let course = next_action(rule, record, observation, verdict, asked, around.now);
-        let blocked = match &course {
+        let next_action = next_action(rule, record, observation, verdict, asked, around.now);
+        let blocked = match &next_action {
             NextAction::Do { act, .. } => guards::check_guards(&GuardInput {
                 settings,
                 around,
@@ -158,7 +158,7 @@ pub fn evaluate(
             node: observation.node.clone(),
             rule: observation.rule,
             verdict: verdict.clone(),
-            course,
+            next_action,
             blocked,
             paused: fleet_state
                 .pause_of(&observation.node, &rule.name, around.now)

@@ -181,7 +181,7 @@ fn lesson_2_a_broken_load_balancer_is_no_reason_to_touch_a_machine() {
         reaches_api: false,
     };
     let decision = fleet.decide("worker1");
-    assert_eq!(decision.course, NextAction::Rest);
+    assert_eq!(decision.next_action, NextAction::Rest);
     assert!(matches!(
         decision.verdict,
         Diagnosis::Sick {
@@ -335,12 +335,12 @@ fn lesson_17_a_persons_word_counts_more() {
     if let Some(record) = fleet.records.get_mut("worker1") {
         record.ours.cordon = true;
     }
-    let NextAction::Keep(record) = fleet.decide("worker1").course else {
+    let NextAction::Keep(record) = fleet.decide("worker1").next_action else {
         panic!("{:?}", fleet.decide("worker1"));
     };
     assert_eq!(record.phase, IncidentPhase::Vetoed);
     fleet.records.insert("worker1".to_owned(), record);
-    assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
+    assert_eq!(fleet.decide("worker1").next_action, NextAction::Rest);
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn a_moment_without_a_kubelet_says_nothing_of_the_machine() {
     fleet.incident("worker1", IncidentPhase::Climbing { next: 1 });
     let decision = fleet.decide("worker1");
     assert!(matches!(decision.verdict, Diagnosis::Suspect(_)));
-    assert_eq!(decision.course, NextAction::Rest);
+    assert_eq!(decision.next_action, NextAction::Rest);
     fleet.observation("worker1").unready = true;
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
     fleet.observation("worker1").api = ApiStatus::Ready;
@@ -404,7 +404,7 @@ fn a_node_that_is_new_was_not_taken_back_by_a_person() {
     let record = fleet.records.get_mut("worker1").expect("a record");
     record.ours.cordon = true;
     assert!(
-        matches!(fleet.decide("worker1").course, NextAction::Keep(record) if record.phase == IncidentPhase::Vetoed)
+        matches!(fleet.decide("worker1").next_action, NextAction::Keep(record) if record.phase == IncidentPhase::Vetoed)
     );
     fleet.observation("worker1").created = Some(ago(5));
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
@@ -416,7 +416,7 @@ fn lesson_19_each_step_has_to_show_that_it_helped() {
     fleet.sick("worker1");
     let until = now() + SignedDuration::from_mins(1);
     fleet.incident("worker1", IncidentPhase::Verifying { step: 0, until });
-    assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
+    assert_eq!(fleet.decide("worker1").next_action, NextAction::Rest);
     fleet.incident(
         "worker1",
         IncidentPhase::Verifying {
@@ -432,7 +432,7 @@ fn lesson_19_each_step_has_to_show_that_it_helped() {
             until: now(),
         },
     );
-    let NextAction::Keep(record) = fleet.decide("worker1").course else {
+    let NextAction::Keep(record) = fleet.decide("worker1").next_action else {
         panic!("{:?}", fleet.decide("worker1"));
     };
     assert!(matches!(record.phase, IncidentPhase::NeedsHuman { .. }));
@@ -577,7 +577,7 @@ fn a_clock_that_was_set_back_keeps_nobody_out_of_service_for_hours() {
     record.well = Some(ago(-90));
     record.ours.cordon = true;
     fleet.observation("worker1").cordon = CordonStatus::Ours;
-    match fleet.decide("worker1").course {
+    match fleet.decide("worker1").next_action {
         NextAction::Keep(record) => assert_eq!(record.well, Some(now())),
         other => panic!("{other:?}"),
     }

@@ -10,7 +10,7 @@ fn a_healing_that_was_asked_for_comes_to_an_end() {
     fleet.incident("worker1", IncidentPhase::NeedsHuman { why });
     let record = fleet.records.get_mut("worker1").expect("a record");
     (record.asked, record.well) = (true, Some(ago(20)));
-    assert_eq!(fleet.decide("worker1").course, NextAction::Forget);
+    assert_eq!(fleet.decide("worker1").next_action, NextAction::Forget);
 }
 
 /// `heal now` isn't kept for a day on which the node is well.
@@ -18,7 +18,7 @@ fn a_healing_that_was_asked_for_comes_to_an_end() {
 fn what_a_person_asks_for_is_meant_for_now() {
     let mut fleet = TestFleet::new();
     fleet.asked("worker1", 11);
-    assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
+    assert_eq!(fleet.decide("worker1").next_action, NextAction::Rest);
     fleet.asked("worker1", 9);
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
     // What older versions wrote has no time.
@@ -34,7 +34,7 @@ fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
     for phase in [IncidentPhase::NeedsHuman { why }, IncidentPhase::Vetoed] {
         fleet.incident("worker1", phase);
         fleet.fleet_state = FleetState::default();
-        assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
+        assert_eq!(fleet.decide("worker1").next_action, NextAction::Rest);
         fleet.asked("worker1", 1);
         let decision = fleet.decide("worker1");
         let (record, act) = decision.allowed_action().expect("an act");
@@ -46,11 +46,11 @@ fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
     // Where no step can help, one answer is enough.
     fleet.sick("plane1").ssh = SshStatus::Closed("no route".to_owned());
     fleet.asked("plane1", 1);
-    let NextAction::Keep(record) = fleet.decide("plane1").course else {
+    let NextAction::Keep(record) = fleet.decide("plane1").next_action else {
         panic!("{:?}", fleet.decide("plane1"));
     };
     fleet.records.insert("plane1".to_owned(), record);
-    assert_eq!(fleet.decide("plane1").course, NextAction::Rest);
+    assert_eq!(fleet.decide("plane1").next_action, NextAction::Rest);
 }
 
 /// It was out of service until the window opened: the ledger had forgotten the wish with the first act.

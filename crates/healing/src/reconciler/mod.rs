@@ -258,7 +258,7 @@ impl<W: Environment> Reconciler<W> {
         }
         for decision in &round.decisions {
             let before = view.records.get(&decision.node);
-            match &decision.course {
+            match &decision.next_action {
                 NextAction::Rest => {}
                 NextAction::Keep(record) => {
                     let _again_next_round =

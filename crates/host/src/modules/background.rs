@@ -86,7 +86,7 @@ fn launch(task: ModuleTask, limit: u64, dir: &Path) -> io::Result<(String, PathB
     let jid = format!("j{:012}.{}", number % 1_000_000_000_000, child.id());
     let file = dir.join(&jid);
     let begun = json!({ "started": 1, "finished": 0, "ansible_job_id": jid });
-    let told = write_result(&file, &begun).and_then(|()| {
+    let announced = write_result(&file, &begun).and_then(|()| {
         let mut input = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         input.write_all(MAGIC)?;
         let alone = ControlMessage::Alone {
@@ -104,7 +104,7 @@ fn launch(task: ModuleTask, limit: u64, dir: &Path) -> io::Result<(String, PathB
         )?;
         Ok(())
     });
-    if let Err(error) = told {
+    if let Err(error) = announced {
         child.kill().ok();
         child.wait().ok();
         return Err(error);

@@ -64,8 +64,11 @@ mod tests {
     #[test]
     fn a_package_is_held_and_let_go() {
         let args = |selection: &str| json!({"name": "base-files", "selection": selection});
-        let told = check("dpkg_selections", args("hold"));
-        assert!(told.changed && told.data["before"] == "install", "{told:?}");
+        let predicted = check("dpkg_selections", args("hold"));
+        assert!(
+            predicted.changed && predicted.data["before"] == "install",
+            "{predicted:?}"
+        );
         assert!(!run("dpkg_selections", args("install")).changed);
         let none = run(
             "dpkg_selections",

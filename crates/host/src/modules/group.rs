@@ -112,13 +112,16 @@ impl Module for GroupArgs {
 impl GroupArgs {
     /// Refuses what libuser can't do, in the words of Ansible's module.
     fn check_arguments(&self) -> Result<(), ModuleFailure> {
-        let message = match self.local {
-            true if self.force => {
-                "force is not a valid option for local, force=True and local=True are mutually exclusive"
-            }
-            true if self.gid_min.is_some() => "'gid_min' can not be used with 'local'",
-            true if self.gid_max.is_some() => "'gid_max' can not be used with 'local'",
-            _ => return Ok(()),
+        let message = if !self.local {
+            return Ok(());
+        } else if self.force {
+            "force is not a valid option for local, force=True and local=True are mutually exclusive"
+        } else if self.gid_min.is_some() {
+            "'gid_min' can not be used with 'local'"
+        } else if self.gid_max.is_some() {
+            "'gid_max' can not be used with 'local'"
+        } else {
+            return Ok(());
         };
         Err(ModuleFailure::new(message))
     }

@@ -204,12 +204,16 @@ mod tests {
 
     #[test]
     fn check_mode_tells_and_nonsense_is_refused() {
-        let told = check("hostname", json!({"name": "other.example.org"}));
+        let predicted = check("hostname", json!({"name": "other.example.org"}));
         assert!(
-            told.changed && told.data["diff"]["after"] == "hostname = other.example.org\n",
-            "{told:?}"
+            predicted.changed
+                && predicted.data["diff"]["after"] == "hostname = other.example.org\n",
+            "{predicted:?}"
         );
-        assert_eq!(told.data["ansible_facts"]["ansible_domain"], "example.org");
+        assert_eq!(
+            predicted.data["ansible_facts"]["ansible_domain"],
+            "example.org"
+        );
         assert!(run("hostname", json!({"name": "a b"})).failed);
         assert!(run("hostname", json!({"name": "a", "use": "macos"})).failed);
     }

@@ -285,10 +285,10 @@ mod tests {
         fs::write(&file, text).expect("written");
         let args =
             |state: &str, policy: &str| json!({"state": state, "policy": policy, "conf": file});
-        let told = check("selinux", args("disabled", "mls"));
+        let predicted = check("selinux", args("disabled", "mls"));
         assert!(
-            told.changed
-                && told.data["diff"]["after"] == "# x\nSELINUX=disabled\nSELINUXTYPE=mls\n"
+            predicted.changed
+                && predicted.data["diff"]["after"] == "# x\nSELINUX=disabled\nSELINUXTYPE=mls\n"
         );
         assert_eq!(fs::read_to_string(&file).expect("there"), text);
         assert!(run("selinux", args("disabled", "mls")).changed);

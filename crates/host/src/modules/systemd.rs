@@ -24,7 +24,7 @@ const STATE: ArgSpec =
     ArgSpec::new("state", ArgKind::Str, "The desired state of the unit.").choices(STATES);
 const ENABLED_ARG: ArgSpec = ArgSpec::new("enabled", ArgKind::Bool, "Start at boot.");
 
-/// What `service` of Ansible hands on to `systemd_service` as it is.
+/// What `service` of Ansible passes to `systemd_service` unchanged.
 const ONLY_SYSTEMD: [ArgSpec; 6] = [
     ArgSpec::new("masked", ArgKind::Bool, "Mask the unit, so that it cannot be started."),
     ArgSpec::new(

@@ -164,7 +164,7 @@ mod tests {
         assert!(run("timezone", json!({})).failed);
         assert!(run("timezone", json!({"name": "../etc/passwd"})).failed);
         let is = super::zone();
-        let told = check("timezone", json!({"name": is}));
-        assert!(told.failed || !told.changed, "{told:?}");
+        let predicted = check("timezone", json!({"name": is}));
+        assert!(predicted.failed || !predicted.changed, "{predicted:?}");
     }
 }

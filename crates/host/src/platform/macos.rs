@@ -38,11 +38,12 @@ pub fn bypass_cache(file: &File) {
 pub fn create_fifo(path: &Path) -> io::Result<()> {
     let mut mkfifo = Command::new("/usr/bin/mkfifo");
     let output = mkfifo.args(["-m", "600"]).arg(path).output()?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(io::Error::other(
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(
             String::from_utf8_lossy(&output.stderr).trim(),
-        )),
+        ))
     }
 }
 

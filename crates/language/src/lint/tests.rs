@@ -10,12 +10,12 @@ fn found(files: &[(&str, &str)]) -> Vec<String> {
     }
     let loader = testing::loader(true);
     let found = lint_playbook(&loader, &dir.path().join("site.yml"));
-    let told = found.into_iter().map(|finding| {
+    let findings = found.into_iter().map(|finding| {
         let place = finding.place.expect("a place");
         let file = place.file.strip_prefix(dir.path()).expect("below it");
         format!("{}:{} {}", file.display(), place.line, finding.rule.name)
     });
-    told.collect()
+    findings.collect()
 }
 
 #[test]

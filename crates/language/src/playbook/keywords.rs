@@ -237,7 +237,7 @@ pub fn unknown(
         ))
         .at(place);
     if let Some((_, scopes, _)) = KEYWORDS.iter().find(|(known, ..)| *known == name) {
-        let homes: Vec<&str> = [
+        let owners: Vec<&str> = [
             KeywordLevel::Play,
             KeywordLevel::Role,
             KeywordLevel::Block,
@@ -245,11 +245,11 @@ pub fn unknown(
             KeywordLevel::Handler,
         ]
         .into_iter()
-        .filter(|home| scopes & *home as u8 != 0)
+        .filter(|owner| scopes & *owner as u8 != 0)
         .map(KeywordLevel::name)
         .collect();
-        if !homes.is_empty() {
-            return fault.hint(format!("It belongs to {}.", homes.join(", ")));
+        if !owners.is_empty() {
+            return fault.hint(format!("It belongs to {}.", owners.join(", ")));
         }
     }
     let known = KEYWORDS

@@ -549,10 +549,12 @@ impl Templar {
         raw: &Value,
         trail: &mut RenderTrail,
     ) -> Result<RenderedSlot, TemplateError> {
-        let rendered = match self.settings.is_219() {
-            true if &**name == "vars" => Ok(Some(super::core_219::guard_vars(raw))),
-            true => super::core_219::render_entries(self, raw, trail),
-            false => self.render_value(raw, trail),
+        let rendered = if !self.settings.is_219() {
+            self.render_value(raw, trail)
+        } else if &**name == "vars" {
+            Ok(Some(super::core_219::guard_vars(raw)))
+        } else {
+            super::core_219::render_entries(self, raw, trail)
         };
         let value = match rendered {
             Ok(rendered) => rendered.unwrap_or_else(|| raw.clone()),
@@ -602,7 +604,7 @@ fn lock(used: &Mutex<UsedNames>) -> std::sync::MutexGuard<'_, UsedNames> {
 
 /// Errors of a template that stands in a value: the place is the value's, so the message says where inside.
 fn with_inner_position(found: Vec<TemplateError>) -> Vec<Diagnostic> {
-    let told = found.into_iter().map(|mut error| {
+    let located = found.into_iter().map(|mut error| {
         if let Some((line, column)) = error.span {
             error.message = format!(
                 "{} (line {line}, column {column} of the template)",
@@ -611,7 +613,7 @@ fn with_inner_position(found: Vec<TemplateError>) -> Vec<Diagnostic> {
         }
         Diagnostic::from(error)
     });
-    told.collect()
+    located.collect()
 }
 
 /// True when there may be a template in it.

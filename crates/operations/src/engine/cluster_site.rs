@@ -50,7 +50,7 @@ pub struct ClusterSite {
     /// How root is reached where the login user isn't root.
     pub escalate: Arc<BecomeOptions>,
     pub make_lookups: Arc<MakeLookups>,
-    /// Hands for plays, and a request with what the user asked for (forks, become…).
+    /// The transport for plays, and a request with what the user asked for (forks, become…).
     pub connect: Arc<dyn kopsrun_runner::HostTransport>,
     pub request: kopsrun_runner::PlaybookRequest,
     pub steps: StepFiles,

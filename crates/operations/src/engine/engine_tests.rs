@@ -58,12 +58,12 @@ impl OperationStep for FakeStep {
     }
 
     fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
-        let check = match self.world().facts.contains(self.id) {
-            true => StepCheck::Done("it is so".into()),
-            false if self.fault == InjectedFault::Blocked => {
-                StepCheck::Blocked(StepFailure::new("no"))
-            }
-            false => StepCheck::Needed,
+        let check = if self.world().facts.contains(self.id) {
+            StepCheck::Done("it is so".into())
+        } else if self.fault == InjectedFault::Blocked {
+            StepCheck::Blocked(StepFailure::new("no"))
+        } else {
+            StepCheck::Needed
         };
         Box::pin(async move { Ok(check) })
     }

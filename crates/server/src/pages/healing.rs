@@ -77,11 +77,11 @@ pub(super) fn describe_nodes(page: &PageRequest, only: Option<&str>) -> Vec<Valu
 }
 
 fn describe_decision(settings: &HealSettings, decision: &NodeDecision) -> Value {
-    let step = match &decision.course {
+    let step = match &decision.next_action {
         NextAction::Do { record, act } => Some(kopsrun_healing::describe(settings, record, *act)),
         _ => None,
     };
-    let manual = match &decision.course {
+    let manual = match &decision.next_action {
         NextAction::Keep(NodeIncident {
             phase: IncidentPhase::NeedsHuman { why },
             ..

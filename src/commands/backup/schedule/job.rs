@@ -37,7 +37,7 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
     let mut history = jobs.history(name);
     history.started = Some(Timestamp::now());
     let begin = Instant::now();
-    let result = work(&job, &mut history, context);
+    let result = run_commands(&job, &mut history, context);
     history.seconds = begin.elapsed().as_secs_f64();
     match &result {
         Ok(()) => {
@@ -76,7 +76,7 @@ pub(super) fn write_metrics(job: &ScheduledJob, history: &JobHistory) -> Result<
 }
 
 /// The commands of the job in their order; the exit code and the name of the first that fails.
-fn work(
+fn run_commands(
     job: &ScheduledJob,
     history: &mut JobHistory,
     context: &CommandContext,

@@ -285,10 +285,12 @@ fn try_and_install(
     let is_partial =
         history.set != earlier_history.set && history.succeeded == earlier_history.succeeded;
     if !has_worked? && !is_partial {
-        let why = match history.started == earlier_history.started {
-            true => "it did not start, or the installed job was running",
-            false if history.failures == 0 => "it took a set, but --ping or --metrics failed",
-            false => &history.message,
+        let why = if history.started == earlier_history.started {
+            "it did not start, or the installed job was running"
+        } else if history.failures == 0 {
+            "it took a set, but --ping or --metrics failed"
+        } else {
+            &history.message
         };
         let state = if jobs.read(name).is_ok() {
             "changed"

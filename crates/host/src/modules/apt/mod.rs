@@ -229,17 +229,17 @@ impl Module for AptArgs {
         self.allow_unauthenticated |= self.force;
         let apt = self.apt_get();
         let updated = self.update(cx, &apt)?;
-        let told = |data: &mut serde_json::Map<String, serde_json::Value>| {
+        let add_output = |data: &mut serde_json::Map<String, serde_json::Value>| {
             data.insert("cache_updated".to_owned(), updated.into());
             data.insert("cache_update_time".to_owned(), lists::age().0.into());
         };
-        match self.work(cx, &apt, updated) {
+        match self.apply_state(cx, &apt, updated) {
             Ok(mut outcome) => {
-                told(&mut outcome.data);
+                add_output(&mut outcome.data);
                 Ok(outcome)
             }
             Err(mut failure) => {
-                told(&mut failure.data);
+                add_output(&mut failure.data);
                 Err(failure)
             }
         }
@@ -295,7 +295,7 @@ impl AptArgs {
         Ok(true)
     }
 
-    fn work(
+    fn apply_state(
         &self,
         cx: &ModuleContext,
         apt: &AptGet,

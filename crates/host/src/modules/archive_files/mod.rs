@@ -71,7 +71,7 @@ impl Module for ArchiveArgs {
         let format = PackFormat::from_name(&self.format);
         let plain = single && !matches!(format, PackFormat::Tar | PackFormat::Zip);
         let dest = self.destination(cx, &targets, single)?;
-        let mut work = PackJob {
+        let mut job = PackJob {
             cx,
             task: &self,
             targets: &targets,
@@ -79,7 +79,7 @@ impl Module for ArchiveArgs {
             format,
             plain,
         };
-        let outcome = work.run()?;
+        let outcome = job.run()?;
         Ok(outcome
             .with("dest", text(&dest))
             .with(
@@ -196,10 +196,12 @@ impl PackJob<'_> {
 
     fn state(&self, there: bool) -> &'static str {
         if self.targets.found.is_empty() {
-            return match there {
-                false => "absent",
-                true if is_archive(self.dest) => "archive",
-                true => "compress",
+            return if !there {
+                "absent"
+            } else if is_archive(self.dest) {
+                "archive"
+            } else {
+                "compress"
             };
         }
         match (self.plain, self.targets.missing.is_empty()) {

@@ -11,8 +11,8 @@ fn check_mode_says_what_a_run_does_and_leaves_everything() {
     fs::write(src.join("d/x"), "1").expect("written");
     symlink("x", src.join("d/l")).expect("a link");
     let args = json!({"path": src, "dest": dest});
-    let told = check("archive", args.clone());
-    assert!(told.changed && !dest.exists(), "{told:?}");
+    let predicted = check("archive", args.clone());
+    assert!(predicted.changed && !dest.exists(), "{predicted:?}");
     let done = run("archive", args.clone());
     assert!(done.changed && !done.failed, "{done:?}");
     assert_eq!(done.data["archived"].as_array().map(Vec::len), Some(3));

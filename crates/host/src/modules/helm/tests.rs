@@ -53,10 +53,10 @@ impl HelmStage {
 fn releases_come_change_and_go() {
     let args = json!({"name": "app", "namespace": "ns", "chart_ref": "repo/chart", "values": {"a": 1}, "create_namespace": true, "wait": true, "timeout": "5m", "chart_version": "1.2.3"});
     let empty = HelmStage::new(&[("list", "[]"), ("show.chart", CHART), ("upgrade", "done")]);
-    let told = check("helm", empty.args(&args));
+    let predicted = check("helm", empty.args(&args));
     assert!(
-        told.changed && told.data["status"]["chart"] == "chart-1.2.3",
-        "{told:?}"
+        predicted.changed && predicted.data["status"]["chart"] == "chart-1.2.3",
+        "{predicted:?}"
     );
     assert!(
         empty

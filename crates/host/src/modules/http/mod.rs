@@ -208,15 +208,16 @@ impl HttpConnection {
             .run()?;
         let head = fs::read(scratch.file("head")).unwrap_or_default();
         let mut response = read_head(&String::from_utf8_lossy(&head));
-        let told = output.stdout_text();
-        let mut told = told.lines();
+        let transfer_report = output.stdout_text();
+        let mut transfer_report = transfer_report.lines();
         let mut number = || {
-            told.next()
+            transfer_report
+                .next()
                 .and_then(|line| line.trim().parse::<f64>().ok())
                 .unwrap_or(0.0)
         };
         let (status, redirects, size, time) = (number(), number(), number(), number());
-        response.url = told.next().unwrap_or(&self.url).to_owned();
+        response.url = transfer_report.next().unwrap_or(&self.url).to_owned();
         response.redirected = redirects > 0.0;
         response.size = size as u64;
         response.elapsed = time as u64;

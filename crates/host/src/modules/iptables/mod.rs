@@ -42,7 +42,7 @@ impl Module for IptablesArgs {
     fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         self.rule.prepare(&self.ip_version);
         // Returned as the task has it: without the jump that logging means.
-        let told = self.rule.words().join(" ");
+        let rule_text = self.rule.words().join(" ");
         self.rule.complete()?;
         let Some(chain) = self.chain.clone().or_else(|| self.flush.then(String::new)) else {
             return Err(ModuleFailure::new(
@@ -81,7 +81,7 @@ impl Module for IptablesArgs {
             .with("table", self.table.as_str())
             .with("chain", self.chain.clone())
             .with("flush", self.flush)
-            .with("rule", told)
+            .with("rule", rule_text)
             .with("state", self.state.as_str())
             .with("chain_management", self.chain_management)
             .with("wait", self.rule.wait()))

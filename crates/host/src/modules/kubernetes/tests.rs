@@ -253,11 +253,11 @@ fn nodes_are_cordoned_labelled_and_tainted() {
     let open = KubectlStage::new(&[("answer.node", &node(false))]);
     let args = json!({"name": "n1", "state": "cordoned", "labels": {"zone": "b", "old": null, "new": "1"},
         "taints": ["a=b:NoExecute", "node-role.kubernetes.io/control-plane:NoSchedule"], "taints_absent": ["gone"]});
-    let told = check("kube_node", open.args(&args));
+    let predicted = check("kube_node", open.args(&args));
     assert_eq!(
-        told.data["actions"],
+        predicted.data["actions"],
         json!(["cordoned", "labelled", "tainted"]),
-        "{told:?}"
+        "{predicted:?}"
     );
     assert_eq!(open.asked().lines().count(), 1);
     assert!(open.run("kube_node", &args).changed);

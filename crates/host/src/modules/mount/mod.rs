@@ -71,22 +71,22 @@ impl Module for MountArgs {
     fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let src = self.src.map(|src| cx.expand(&src));
         self.src = src.map(|src| src.to_string_lossy().into_owned());
-        let work = MountJob {
+        let job = MountJob {
             point: self.point(cx),
             fstab: cx.expand(self.fstab.as_deref().unwrap_or(FSTAB)),
             mount: &self,
             cx,
         };
         let outcome = match self.state.as_str() {
-            "present" => work.edit(true)?,
-            "absent_from_fstab" => work.edit(false)?,
-            "mounted" => work.ensure_mounted()?,
-            "unmounted" => work.ensure_unmounted()?,
-            "absent" => work.absent()?,
-            "remounted" => work.ensure_remounted()?,
-            _ => work.ephemeral()?,
+            "present" => job.edit(true)?,
+            "absent_from_fstab" => job.edit(false)?,
+            "mounted" => job.ensure_mounted()?,
+            "unmounted" => job.ensure_unmounted()?,
+            "absent" => job.absent()?,
+            "remounted" => job.ensure_remounted()?,
+            _ => job.ephemeral()?,
         };
-        Ok(self.describe(outcome, &work))
+        Ok(self.describe(outcome, &job))
     }
 }
 
@@ -121,16 +121,16 @@ impl MountArgs {
         }
     }
 
-    fn describe(&self, outcome: ModuleOutcome, work: &MountJob<'_>) -> ModuleOutcome {
+    fn describe(&self, outcome: ModuleOutcome, job: &MountJob<'_>) -> ModuleOutcome {
         let mut outcome = outcome
-            .with("name", work.point.to_string_lossy())
+            .with("name", job.point.to_string_lossy())
             .with("dump", self.dump.as_str())
             .with("passno", self.passno.as_str())
             .with("boot", if self.boot { "yes" } else { "no" });
         if !outcome.data.contains_key("backup_file") {
             outcome = outcome.with("backup_file", "");
         }
-        outcome = outcome.with("fstab", work.fstab.to_string_lossy());
+        outcome = outcome.with("fstab", job.fstab.to_string_lossy());
         if !self.opts_no_log {
             outcome = outcome.with("opts", self.options());
         }

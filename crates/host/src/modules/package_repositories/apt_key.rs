@@ -248,8 +248,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let ring = dir.path().join("ring.gpg");
         let args = json!({"data": KEY, "keyring": ring.to_string_lossy()});
-        let told = check("apt_key", args.clone());
-        assert!(told.changed && !ring.exists(), "{told:?}");
+        let predicted = check("apt_key", args.clone());
+        assert!(predicted.changed && !ring.exists(), "{predicted:?}");
         let done = run("apt_key", args.clone());
         assert!(done.changed, "{done:?}");
         assert_eq!(done.data["before"], json!([]));

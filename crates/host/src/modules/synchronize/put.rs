@@ -98,13 +98,13 @@ impl Module for PutArgs {
             .map(|step| step.index)
             .collect();
         if !self.plan && !cx.check() {
-            let work = SyncExecution {
+            let execution = SyncExecution {
                 cx,
                 put: &self,
                 manifest: &manifest,
                 batch: FileBatch::default(),
             };
-            work.all(&place, &plan, &gone)?;
+            execution.all(&place, &plan, &gone)?;
         }
         Ok(ModuleOutcome::changed(changed)
             .with("lines", lines)

@@ -454,10 +454,12 @@ pub(super) fn change(
     name: &str,
     arguments: &[String],
 ) -> Result<(), ModuleFailure> {
-    match local {
-        _ if cx.check() => Ok(()),
-        true => libuser::change(cx, program, name, arguments),
-        false => run_program(cx, program, name, arguments),
+    if cx.check() {
+        Ok(())
+    } else if local {
+        libuser::change(cx, program, name, arguments)
+    } else {
+        run_program(cx, program, name, arguments)
     }
 }
 

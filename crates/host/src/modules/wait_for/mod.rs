@@ -409,8 +409,8 @@ mod tests {
             run("wait_for", args)
         };
         let outcome = drained(json!({}));
-        let told = format!("Timeout when waiting for 127.0.0.1:{port} to drain");
-        assert_eq!(outcome.data["msg"], told);
+        let expected = format!("Timeout when waiting for 127.0.0.1:{port} to drain");
+        assert_eq!(outcome.data["msg"], expected);
         assert!(!drained(json!({"exclude_hosts": ["127.0.0.1"]})).failed);
         drop(client);
         drop(served);

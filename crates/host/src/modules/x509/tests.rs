@@ -21,8 +21,11 @@ fn snapshot(dir: &Path) -> Vec<(String, Vec<u8>)> {
 /// Once in check mode, twice for real: the first run does what check mode said, the second nothing.
 fn twice(dir: &Path, module: &str, args: &Value) {
     let before = snapshot(dir);
-    let told = check(module, args.clone());
-    assert!(told.changed && !told.failed, "{module}: {told:?}");
+    let predicted = check(module, args.clone());
+    assert!(
+        predicted.changed && !predicted.failed,
+        "{module}: {predicted:?}"
+    );
     assert_eq!(
         snapshot(dir),
         before,
@@ -86,16 +89,16 @@ fn a_ca_signs_for_keys_of_all_kinds() {
             .output()
             .expect("openssl");
         assert!(verified.status.success(), "{name}: {verified:?}");
-        let told = run(
+        let predicted = run(
             "x509_certificate_info",
             json!({"path": certificate["path"], "valid_at": {"soon": "+29d", "late": "+31d"}}),
         );
         assert_eq!(
-            told.data["valid_at"],
+            predicted.data["valid_at"],
             json!({"soon": true, "late": false}),
-            "{told:?}"
+            "{predicted:?}"
         );
-        assert_eq!(told.data["issuer"], json!({"commonName": "ca"}));
+        assert_eq!(predicted.data["issuer"], json!({"commonName": "ca"}));
     }
     // Another key, and the certificate of the old one doesn't count any more.
     let key = json!({"path": path("ed.key"), "type": "Ed25519", "force": true, "backup": true});
@@ -167,9 +170,9 @@ fn certificates_that_end_soon_are_told_in_order() {
         );
         assert!(!made.failed, "{made:?}");
     }
-    let told = run("cert_info", json!({"path": dir.path()}));
-    assert_eq!(told.data["days_left"], 10, "{told:?}");
-    assert_eq!(told.data["expiring"], json!([dir.path().join("soon")]));
+    let predicted = run("cert_info", json!({"path": dir.path()}));
+    assert_eq!(predicted.data["days_left"], 10, "{predicted:?}");
+    assert_eq!(predicted.data["expiring"], json!([dir.path().join("soon")]));
     let all = run(
         "cert_info",
         json!({"paths": [dir.path().join("*")], "recurse": true, "fail": true}),

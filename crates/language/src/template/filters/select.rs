@@ -213,7 +213,7 @@ fn sort(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
 
 fn unique(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [case, attribute] = args.bind("unique", ["case_sensitive", "attribute"])?;
-    let told = case.is_some() || attribute.is_some();
+    let has_options = case.is_some() || attribute.is_some();
     let case = flag(case.as_ref(), false)?;
     let items = value.iterate()?;
     let mut seen = indexmap::IndexSet::new();
@@ -226,7 +226,7 @@ fn unique(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Ev
                     kept.push(item.clone());
                 }
             }
-            Err(_) if told => {
+            Err(_) if has_options => {
                 return Err(TemplateError::new(
                     "Jinja2's unique filter failed and we cannot fall back to Ansible's version as it does not support \
                      the parameters supplied",

@@ -60,20 +60,17 @@ pub(super) fn check_skew(
                     "{finding}: a change of the major version to v{to} is not supported"
                 )));
             }
-            match back {
-                false if now > to => {
-                    return Err(
-                        skew_refusal(format!("{finding}, which is newer than v{to}")).hint(
-                            "you can only roll back to the version that a node had before: --back",
-                        ),
-                    );
-                }
-                true if now < to => {
-                    return Err(StepFailure::new(format!(
-                        "{finding}: --back needs an older version, but v{to} is newer"
-                    )));
-                }
-                _ => {}
+            if !back && now > to {
+                return Err(
+                    skew_refusal(format!("{finding}, which is newer than v{to}")).hint(
+                        "you can only roll back to the version that a node had before: --back",
+                    ),
+                );
+            }
+            if back && now < to {
+                return Err(StepFailure::new(format!(
+                    "{finding}: --back needs an older version, but v{to} is newer"
+                )));
             }
         }
     }
