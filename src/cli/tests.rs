@@ -148,3 +148,28 @@ fn commands_in_hints_exist() {
         assert!(find_unknown_word(&root, stale).is_some(), "{stale}");
     }
 }
+
+/// The web page builds no request itself: this command line does, with its defaults.
+#[cfg(feature = "daemons")]
+#[test]
+fn every_form_of_the_web_page_is_a_command_line() {
+    use crate::server::operation_catalog::{FieldKind, catalog};
+    let fingerprint = format!("SHA256:{}", "A".repeat(43));
+    for form in catalog(&["/site.yml".into()]) {
+        let values = form.fields.iter().map(|field| {
+            let value = match field.kind {
+                FieldKind::Host | FieldKind::OtherHost | FieldKind::Limit => "node4",
+                FieldKind::Version => "v1.34.3",
+                FieldKind::Flag => "on",
+                FieldKind::Days => "30",
+                FieldKind::BackupSet => "cluster-1",
+                FieldKind::Fingerprint => &fingerprint,
+            };
+            (field.name.to_owned(), value.to_owned())
+        });
+        let line = form.command_line(&values.collect(), false, |_| true);
+        let words = [vec!["kopsrun".to_owned()], line.expect("a line")].concat();
+        let parsed = grammar().try_get_matches_from(&words);
+        assert!(parsed.is_ok(), "{words:?}: {parsed:?}");
+    }
+}

@@ -19,7 +19,7 @@ mod drift_cache;
 mod event_stream;
 pub mod http;
 mod metrics;
-mod operation_catalog;
+pub mod operation_catalog;
 mod pages;
 mod record_cleanup;
 mod run_details;
