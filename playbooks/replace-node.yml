@@ -5,7 +5,7 @@
 # First kopsrun takes the cluster lock and reads the cluster. It refuses if a step would lose quorum. Then it shows the plan, and asks.
 #
 # A. Prepare the new member's machine. The other members notice nothing.
-#   tag fence    stop and disable any old etcd on it
+#   tag stop-old stop and disable any old etcd on it
 #   kopsrun      wait until that process is gone; stop it if the kubelet does not
 #   tag aside    move the old data aside; nothing is deleted
 #   tag prepare  install the user, directories, binaries, settings and service of a healthy member; etcd does not start yet
@@ -19,10 +19,10 @@
 #
 # The order depends on the old member:
 #   it is dead or gone             A, B, C
-#   it is healthy, with --with     A, C, B; then the tags fence and aside on the old machine, if that is reachable
+#   it is healthy, with --with     A, C, B; then the tags stop-old and aside on the old machine, if that is reachable
 #   it is healthy, with --in-place B, A, C
 # Then kopsrun verifies that all members are healthy and have the same data. A separate etcd for events follows in the same way.
-# If a step fails after the learner was added and before its promotion, the learner is removed, and the tags fence and aside run again.
+# If a step fails after the learner was added and before its promotion, the learner is removed, and the tags stop-old and aside run again.
 #
 # If the host is a Kubernetes node, the old node leaves as in remove-node.yml, and the new one is prepared and joins as in add-node.yml:
 #   on the same machine                       etcd, leave, prepare, join

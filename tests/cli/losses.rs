@@ -17,7 +17,12 @@ fn step_files_played_by_hand_refuse_and_name_their_command() {
         let file = file.expect("a file").path();
         for more in [
             &[][..],
-            &["--tags", "reset,fence,stop,swap", "--skip-tags", "always"],
+            &[
+                "--tags",
+                "reset,stop-old,stop,swap",
+                "--skip-tags",
+                "always",
+            ],
         ] {
             let played = case.kopsrun(&[&["play", file.to_str().expect("a path")], more].concat());
             played.says(4, &["nothing was changed; run: kopsrun "]);

@@ -3,7 +3,7 @@
   import_role:
     name: etcd_service
     tasks_from: stop
-  tags: fence
+  tags: stop-old
 
 - name: Move the old data aside
   import_tasks: aside.yml

@@ -147,7 +147,7 @@ impl EtcdModel {
     pub fn carry_out(&mut self, action: &str, plan: &MembershipPlan, half: bool) {
         let old = plan.old.as_ref().map(|m| m.id);
         match action {
-            "fence" => {
+            "stop-old" => {
                 self.running = false;
                 if !half {
                     self.data = DataDirState::None;

@@ -111,7 +111,7 @@ fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
     assert_eq!(
         actions(&plan),
         [
-            "fence",
+            "stop-old",
             "prepare",
             "certificates",
             "remove-member",
@@ -128,7 +128,7 @@ fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
         .filter(|s| {
             matches!(
                 s.step.id,
-                "fence" | "remove-member" | "add-learner" | "promote"
+                "stop-old" | "remove-member" | "add-learner" | "promote"
             )
         })
         .map(|s| (s.after.voters, s.after.learners, s.after.tolerance))
@@ -206,7 +206,7 @@ fn a_healthy_member_is_replaced_only_on_request() {
     };
     let in_place = plan(&facts, overrides).expect("a plan");
     assert_eq!(in_place.branch, MembershipOrder::InPlace);
-    assert_eq!(actions(&in_place)[..2], ["remove-member", "fence"]);
+    assert_eq!(actions(&in_place)[..2], ["remove-member", "stop-old"]);
     assert_eq!(
         in_place.steps.iter().map(|s| s.after.tolerance).min(),
         Some(0)
@@ -222,7 +222,7 @@ fn another_machine_joins_before_the_healthy_one_leaves() {
     assert_eq!(
         actions(&plan),
         [
-            "fence",
+            "stop-old",
             "prepare",
             "certificates",
             "add-learner",
@@ -329,7 +329,7 @@ fn interrupted_runs_go_on_where_they_stopped() {
     assert_eq!(
         actions(&plan_of(&gone)),
         [
-            "fence",
+            "stop-old",
             "prepare",
             "certificates",
             "add-learner",
@@ -346,7 +346,9 @@ fn interrupted_runs_go_on_where_they_stopped() {
     added.certificates = CertificateSource::OnMachine;
     assert_eq!(
         actions(&plan_of(&added)),
-        ["fence", "prepare", "start", "catch-up", "promote", "verify"]
+        [
+            "stop-old", "prepare", "start", "catch-up", "promote", "verify"
+        ]
     );
 
     let mut started = facts(&[well(), well(), MemberHealth::Learning]);
@@ -360,7 +362,7 @@ fn interrupted_runs_go_on_where_they_stopped() {
     started.certificates = CertificateSource::OnMachine;
     assert_eq!(
         actions(&plan_of(&started)),
-        ["fence", "prepare", "catch-up", "promote", "verify"]
+        ["stop-old", "prepare", "catch-up", "promote", "verify"]
     );
 
     let mut promoted = facts(&[well(), well(), well()]);
@@ -381,7 +383,7 @@ fn a_learner_whose_disk_was_lost_again_is_removed_first() {
     let plan = plan(&facts, MembershipOverrides::default()).expect("a plan");
     assert_eq!(
         actions(&plan)[..4],
-        ["fence", "prepare", "certificates", "remove-member"]
+        ["stop-old", "prepare", "certificates", "remove-member"]
     );
     assert_eq!(plan.steps.iter().map(|s| s.after.voters).min(), Some(2));
     assert_eq!(plan.steps.last().map(|s| s.after.voters), Some(3));
@@ -398,7 +400,7 @@ fn a_node_that_is_added_replaces_nobody_but_its_own_lost_learner() {
     let again = plan(&lost, adds).expect("a plan");
     assert_eq!(
         actions(&again)[..4],
-        ["fence", "prepare", "certificates", "remove-member"]
+        ["stop-old", "prepare", "certificates", "remove-member"]
     );
 
     let new = plan(&facts(&[well(), well()]), adds).expect("a plan");

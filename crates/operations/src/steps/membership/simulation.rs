@@ -240,7 +240,9 @@ impl SimulatedStep {
             }
         };
         Ok(match self.action {
-            "fence" => step_rules::check_fence("node3", (model.running, model.data), view, member),
+            "stop-old" => {
+                step_rules::check_old_etcd("node3", (model.running, model.data), view, member)
+            }
             "certificates" => done(model.certified),
             "remove-member" => done(!model.peers.iter().any(|peer| self.is_old(peer))),
             "add-learner" => done(new.is_some()),
@@ -276,7 +278,7 @@ impl SimulatedStep {
             return Ok(());
         };
         step_rules::removal("node3", self.plan.branch, &view, old)?;
-        match step_rules::check_fence("node3", (model.running, model.data), &view, None) {
+        match step_rules::check_old_etcd("node3", (model.running, model.data), &view, None) {
             StepCheck::Done(_) => Ok(()),
             _ => Err(StepFailure::new("an earlier etcd has appeared again")),
         }

@@ -37,14 +37,14 @@ impl MembershipContext {
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
         let vars = self.vars(&[]).await?;
-        for part in ["fence", "aside", "prepare", "start"] {
+        for part in ["stop-old", "aside", "prepare", "start"] {
             self.parts().check(&self.target.host, part, vars.clone())?;
         }
         Ok(())
     }
 
     /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
-    pub(super) async fn fence_host(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
+    pub(super) async fn stop_old_etcd(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
         let mut all = self.vars(&[]).await?;
         // Its own unit and container may be called otherwise than the template member's.
         let own = read_instances(remote).await?.member.map(EtcdService::new);
@@ -53,7 +53,9 @@ impl MembershipContext {
             .filter(|own| !own.pod)
             .flat_map(EtcdService::vars);
         all.extend(names.filter(|(name, _)| name == "etcd_unit_name" || name == "etcd_container"));
-        self.parts().run(&remote.name, "fence", all.clone()).await?;
+        self.parts()
+            .run(&remote.name, "stop-old", all.clone())
+            .await?;
         let has_ended = async || {
             let instances = read_instances(remote).await?;
             Ok(if instances.may_run() {

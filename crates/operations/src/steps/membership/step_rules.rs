@@ -7,7 +7,7 @@ use crate::facts::etcd::inspect_machine::DataDirState;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
 
 /// Done: nothing of an earlier member runs or lies on the machine of the new one, `target`.
-pub(super) fn check_fence(
+pub(super) fn check_old_etcd(
     target: &str,
     (running, data): (bool, DataDirState),
     view: &ClusterView,

@@ -3,12 +3,12 @@
 mod add_learner;
 mod catch_up;
 mod certificates;
-mod fence;
 pub(super) mod prepare;
 mod promote;
 pub(crate) mod remove_member;
 mod retire;
 mod start;
+mod stop_old;
 mod verify;
 
 use super::facts::{MembershipFacts, MembershipOrder};
@@ -19,7 +19,7 @@ use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 use std::time::Duration;
 
 /// The cluster notices nothing of these.
-const PREPARE: &[MembershipStep] = &[fence::STEP, prepare::STEP, certificates::STEP];
+const PREPARE: &[MembershipStep] = &[stop_old::STEP, prepare::STEP, certificates::STEP];
 const JOIN: &[MembershipStep] = &[
     add_learner::STEP,
     start::STEP,

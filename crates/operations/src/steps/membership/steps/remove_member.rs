@@ -121,7 +121,7 @@ impl MemberRemoval for MembershipContext {
         step_rules::removal(&self.node.host, self.branch, view, member)?;
         // Proof that the old member can't come back: the machine at its address is in our hands, without etcd or its data.
         if self.branch == MembershipOrder::RemoveFirst && self.target.host == self.node.host {
-            match super::fence::check(self).await? {
+            match super::stop_old::check(self).await? {
                 StepCheck::Done(_) => {}
                 StepCheck::Needed => {
                     let target = &self.target.host;

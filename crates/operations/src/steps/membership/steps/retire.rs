@@ -59,7 +59,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         "only a member elsewhere is retired"
     );
     match &member_change.old_remote {
-        Some(remote) => member_change.fence_host(remote).await,
+        Some(remote) => member_change.stop_old_etcd(remote).await,
         None => Ok(()),
     }
 }

@@ -54,7 +54,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     // Data that aren't the newcomer's would keep it from joining, or worse.
     if !matches!(
-        super::fence::check(member_change).await?,
+        super::stop_old::check(member_change).await?,
         StepCheck::Done(_)
     ) {
         return Err(StepFailure::new(format!(
@@ -100,7 +100,7 @@ async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> 
     {
         return Ok("etcd is not running".to_owned());
     }
-    member_change.fence_host(&member_change.remote).await?;
+    member_change.stop_old_etcd(&member_change.remote).await?;
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 

@@ -7,7 +7,7 @@ use crate::steps::membership::membership_context::MembershipContext;
 use crate::steps::membership::step_rules;
 
 pub(super) const STEP: MembershipStep = MembershipStep {
-    id: "fence",
+    id: "stop-old",
     foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
     define,
 };
@@ -28,7 +28,7 @@ pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck
     let view = member_change.etcd.cluster_view().await?;
     let new = member_change.new_member().await?;
     let found = (look.running, look.data());
-    Ok(step_rules::check_fence(
+    Ok(step_rules::check_old_etcd(
         &member_change.target.host,
         found,
         &view,
@@ -37,5 +37,5 @@ pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck
 }
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
-    member_change.fence_host(&member_change.remote).await
+    member_change.stop_old_etcd(&member_change.remote).await
 }
