@@ -18,6 +18,7 @@ pub mod host_access;
 pub mod kube;
 pub mod machine;
 pub mod pki;
+mod release_version;
 mod remote_host;
 
 pub use error::EtcdError;
@@ -28,4 +29,7 @@ pub use etcd::etcd_endpoint::EtcdEndpoint;
 pub use etcd::leader_key::{CampaignResult, LeaderKey};
 pub use etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
 pub use etcd::snapshot_stream::SnapshotError;
-pub use remote_host::{ChangeObserver, FileStatus, RemoteHost, RemoteHostError, quote};
+pub use release_version::ReleaseVersion;
+pub use remote_host::{
+    ChangeObserver, FileStatus, ProgramAnswer, RemoteHost, RemoteHostError, quote,
+};

@@ -9,7 +9,7 @@ use crate::manifest::{HashKv, MemberComparison, MemberThen, SetManifest, Snapsho
 use crate::progress::ProgressMeter;
 use crate::seal::pack_set;
 use jiff::Timestamp;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
@@ -99,7 +99,7 @@ impl SnapshotMember {
             .max_by_key(|(s, status)| {
                 let follower = view.leader != Some(s.member.id);
                 // During an upgrade, only data of the older version can be restored on every member.
-                let minor = EtcdVersion::parse(&status.version)
+                let minor = ReleaseVersion::parse(&status.version)
                     .filter(|_| s.healthy())
                     .map(|version| version.minor);
                 (

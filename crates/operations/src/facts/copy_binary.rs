@@ -3,8 +3,9 @@
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::host::read_architecture;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdBinaries;
 use kopsrun_cluster::machine::programs::{UNPACKED_PROGRAMS, find_programs_script};
 use kopsrun_journal::{RecordedRun, RunState};
 use kopsrun_safe_types::foreign::JoinName;
@@ -67,7 +68,7 @@ impl EtcdPrograms {
             programs: EtcdBinaries {
                 etcd: into.join("etcd"),
                 restorer: into.entry(restorer),
-                version: EtcdVersion::parse(description["version"].as_str()?)?,
+                version: ReleaseVersion::parse(description["version"].as_str()?)?,
             },
             bumps: description["bumps"] == true,
         })

@@ -6,7 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::urls;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::PORT;
 use serde_json::{Value as Json, json};
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ impl ApiEndpoint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSpec {
     /// `kube_version`. Only a new cluster needs one: [`Self::require_version`].
-    pub version: Option<EtcdVersion>,
+    pub version: Option<ReleaseVersion>,
     pub name: String,
     pub dns_domain: String,
     pub pod_subnet: String,
@@ -80,7 +80,7 @@ impl ClusterSpec {
         variables.read_spec(groups::workers(site))
     }
 
-    pub fn require_version(&self) -> Result<EtcdVersion, StepFailure> {
+    pub fn require_version(&self) -> Result<ReleaseVersion, StepFailure> {
         self.version.ok_or_else(|| {
             StepFailure::new("the inventory has no `kube_version`").hint(
                 "set it for all hosts, for example in group_vars/all.yml: kube_version: 1.35.1",
@@ -125,9 +125,10 @@ fn wrong_value(name: &str, found: &Json, expected: &str) -> StepFailure {
 }
 
 /// Three numbers and nothing else: the text becomes part of package names and URLs.
-fn parse_version(found: &Json) -> Option<EtcdVersion> {
+fn parse_version(found: &Json) -> Option<ReleaseVersion> {
     let text = found.as_str()?;
-    EtcdVersion::parse(text).filter(|version| version.to_string() == text.trim_start_matches('v'))
+    ReleaseVersion::parse(text)
+        .filter(|version| version.to_string() == text.trim_start_matches('v'))
 }
 
 impl ClusterVariables<'_> {
@@ -264,7 +265,7 @@ mod tests {
             "loadbalancer_apiserver": { "address": "fd00::1", "port": "8443" },
         }))
         .expect("a spec");
-        assert_eq!(spec.version, EtcdVersion::parse("1.35.11"));
+        assert_eq!(spec.version, ReleaseVersion::parse("1.35.11"));
         assert_eq!(spec.endpoint.host_and_port(), "[fd00::1]:8443");
         assert_eq!(spec.hosts(), ["cp1", "cp2", "w1"]);
         let manifests: Vec<_> = spec.manifests().collect();

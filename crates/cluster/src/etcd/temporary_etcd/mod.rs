@@ -8,6 +8,7 @@ mod root_user;
 
 pub use node::NodeEtcd;
 
+use crate::ReleaseVersion;
 use crate::error::EtcdError;
 use crate::etcd::wal::WalEnding;
 use crate::remote_host::RemoteHostError;
@@ -45,31 +46,11 @@ pub struct EtcdBinaries {
     pub etcd: PathBuf,
     /// `etcdutl`, or before 3.5 `etcdctl`: what turns a snapshot into a data directory.
     pub restorer: PathBuf,
-    pub version: EtcdVersion,
+    pub version: ReleaseVersion,
 }
 
-/// A version such as `3.5.16`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EtcdVersion {
-    pub major: u32,
-    pub minor: u32,
-    pub patch: u32,
-}
-
-impl EtcdVersion {
-    /// From `3.5.16`, or from the first line of `etcd --version`.
-    pub fn parse(text: &str) -> Option<Self> {
-        let text = text.lines().next()?.trim();
-        let text = text.rsplit(' ').next()?.trim_start_matches('v');
-        let mut numbers = text.split(['.', '-', '+']).map(str::parse);
-        let mut next = || numbers.next()?.ok();
-        Some(Self {
-            major: next()?,
-            minor: next()?,
-            patch: next()?,
-        })
-    }
-
+/// The rules of etcd for its data.
+impl ReleaseVersion {
     /// Returns grep patterns for the versions that can start from this version's data, the preferred one first.
     pub fn fitting_releases(self) -> [String; 2] {
         [self.minor, self.minor.saturating_add(1)]
@@ -79,12 +60,6 @@ impl EtcdVersion {
     /// Whether this etcd may start from data of `other`: the same minor version or the next one.
     pub fn can_start_from(self, other: Self) -> bool {
         self.major == other.major && (self.minor == other.minor || self.minor == other.minor + 1)
-    }
-}
-
-impl fmt::Display for EtcdVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
     }
 }
 
@@ -107,7 +82,7 @@ impl EtcdBinaries {
             .output()
             .await
             .ok()?;
-        let version = EtcdVersion::parse(&String::from_utf8_lossy(&output.stdout))?;
+        let version = ReleaseVersion::parse(&String::from_utf8_lossy(&output.stdout))?;
         // Since 3.6 etcdctl can't restore.
         (version.minor < 6 || restorer.ends_with("etcdutl")).then_some(Self {
             etcd,
@@ -159,7 +134,7 @@ pub enum TemporaryEtcdHost {
 }
 
 impl TemporaryEtcdHost {
-    pub fn version(&self) -> EtcdVersion {
+    pub fn version(&self) -> ReleaseVersion {
         match self {
             Self::Here(programs) => programs.version,
             Self::Node(node) => node.version,
@@ -526,13 +501,13 @@ mod tests {
 
     #[test]
     fn versions_are_parsed_and_compared() {
-        let version = |text: &str| EtcdVersion::parse(text).expect("a version");
+        let version = |text: &str| ReleaseVersion::parse(text).expect("a version");
         let old = version("etcd Version: 3.4.23\nGit SHA: x\n");
         assert_eq!(old.to_string(), "3.4.23");
         assert_eq!(version("3.6.0-rc.1").minor, 6);
         let new = version("v3.5.16");
         assert!(new.can_start_from(old) && new.can_start_from(new) && old.can_start_from(old));
         assert!(!old.can_start_from(new) && !version("3.6.1").can_start_from(old));
-        assert_eq!(EtcdVersion::parse("etcd"), None);
+        assert_eq!(ReleaseVersion::parse("etcd"), None);
     }
 }

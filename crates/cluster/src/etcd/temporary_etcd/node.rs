@@ -4,7 +4,7 @@
 //! data. The directory is removed with it, or after a kill by the next run.
 
 use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
-use super::{EtcdVersion, PEER, QUOTA, SOCKET};
+use super::{PEER, QUOTA, ReleaseVersion, SOCKET};
 use crate::etcd::wal::WalEnding;
 use crate::machine::layout::TEMPORARY_ETCD;
 use crate::machine::programs::find_programs_script;
@@ -22,7 +22,7 @@ const LOG: u64 = 512 << 20;
 /// Copies of a node's programs in a private directory on it, and the etcd that was started there.
 pub struct NodeEtcd {
     pub remote: RemoteHost,
-    pub version: EtcdVersion,
+    pub version: ReleaseVersion,
     pub dir: String,
     /// Bytes that are free where the directory is.
     free: u64,
@@ -73,9 +73,9 @@ impl NodeEtcd {
             remote: remote.clone(),
             dir: dir.to_owned(),
             free: free.parse::<u64>().unwrap_or(0).saturating_mul(1024),
-            version: EtcdVersion::parse(version).unwrap_or_default(),
+            version: ReleaseVersion::parse(version).unwrap_or_default(),
         };
-        if found.version == EtcdVersion::default() {
+        if found.version == ReleaseVersion::default() {
             found.stop().await;
             return Ok(None);
         }
@@ -95,7 +95,7 @@ impl NodeEtcd {
             }
             let left = Self {
                 remote: remote.clone(),
-                version: EtcdVersion::default(),
+                version: ReleaseVersion::default(),
                 dir: dir.to_owned(),
                 free: 0,
             };

@@ -4,9 +4,9 @@ use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::machine::refuse_obstacles;
 use indexmap::IndexMap;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::{ETCD_DATA, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE};
 use kopsrun_language::value::Value;
@@ -92,9 +92,9 @@ impl EtcdService {
     }
 
     /// What its image is called after.
-    pub(crate) fn version(&self) -> Option<EtcdVersion> {
+    pub(crate) fn version(&self) -> Option<ReleaseVersion> {
         let name = self.image()?.split('@').next()?;
-        EtcdVersion::parse(name.rsplit_once(':')?.1)
+        ReleaseVersion::parse(name.rsplit_once(':')?.1)
     }
 
     /// The files that start and configure it, without those that hold for all services or only until a reboot.

@@ -5,9 +5,9 @@ use crate::facts::control_plane;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use crate::facts::etcd::inspect_machine::{self, DataDirState};
 use crate::facts::host::{has_path, list_matching};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
@@ -25,7 +25,7 @@ pub(crate) struct RestoreHost {
     /// What its unit starts in the end; empty where etcd is a static pod, whose image has it.
     pub(crate) program: String,
     /// Of the etcd that lies or runs there.
-    pub(crate) version: Option<EtcdVersion>,
+    pub(crate) version: Option<ReleaseVersion>,
     /// Where the programs that restore are on the host.
     pub(crate) beside: String,
     /// `etcdutl` or `etcdctl` there.
@@ -88,7 +88,7 @@ pub(crate) async fn read_member_host(
             remote.name, settings.file
         )));
     }
-    let version = there.program.as_deref().and_then(EtcdVersion::parse);
+    let version = there.program.as_deref().and_then(ReleaseVersion::parse);
     let version = version.or_else(|| service.version());
     Ok(RestoreHost {
         machine: RestoreMachine {
@@ -283,7 +283,7 @@ pub struct FutureMember {
 pub struct RestoreMachine {
     pub place: FutureMember,
     /// Of the program there, or of the one that will be brought.
-    pub version: Option<EtcdVersion>,
+    pub version: Option<ReleaseVersion>,
     /// The program there, or the one that will be brought, can raise the revision while restoring.
     pub bumps: bool,
     /// What runs etcd is there: for a static pod, a kubelet.

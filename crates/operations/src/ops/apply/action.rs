@@ -3,8 +3,8 @@
 use super::compare::DifferenceKind;
 use crate::steps::membership;
 use crate::wording::count_of;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::VoterCount;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::PlannedStep;
 
 /// More hosts than this are counted in a title, not named.
@@ -22,7 +22,7 @@ pub(super) struct ApplyAction {
 }
 
 impl ApplyAction {
-    pub(super) fn planned_step(&self, version: Option<EtcdVersion>) -> PlannedStep {
+    pub(super) fn planned_step(&self, version: Option<ReleaseVersion>) -> PlannedStep {
         let all = self.hosts.join(", ");
         let few = match self.hosts.len() {
             ..=NAMED => all.clone(),

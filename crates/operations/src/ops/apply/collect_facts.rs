@@ -20,8 +20,8 @@ use crate::steps::labels_taints::is_plane_taint;
 use crate::steps::members;
 use crate::steps::{join, maintenance_cordon};
 use futures::future::join_all;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
 use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use kopsrun_cluster::{ClusterView, ObservedMember};
@@ -177,7 +177,7 @@ impl<'a> LiveCluster<'a> {
             let (name, version) = (node::name(found), kubelet_version(found));
             let applied = self.applied.get(name).cloned().unwrap_or_default();
             live = Some(ComparedNode {
-                kubelet: EtcdVersion::parse(version).ok_or_else(|| {
+                kubelet: ReleaseVersion::parse(version).ok_or_else(|| {
                     StepFailure::new(format!(
                         "{name}: '{version}' is not a valid kubelet version"
                     ))

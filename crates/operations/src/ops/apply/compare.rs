@@ -8,7 +8,7 @@ use super::facts::{
 use crate::engine::groups::GROUP;
 use crate::engine::groups::PLANES;
 use indexmap::IndexMap;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -68,7 +68,7 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
     drift
 }
 
-fn find_problem(host: &DeclaredHost, version: Option<EtcdVersion>) -> Option<String> {
+fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<String> {
     let name = &host.name;
     match &host.machine {
         MachineFinding::Reachable => {}
@@ -167,7 +167,7 @@ impl ClusterDrift {
         });
     }
 
-    fn compare_host(&mut self, host: &DeclaredHost, version: Option<EtcdVersion>) {
+    fn compare_host(&mut self, host: &DeclaredHost, version: Option<ReleaseVersion>) {
         let name = &host.name;
         let is_outdated =
             |node: &ComparedNode| version.is_some_and(|version| node.kubelet < version);

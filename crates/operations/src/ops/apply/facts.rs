@@ -1,14 +1,14 @@
 //! The inventory and the live cluster side by side, at one moment.
 
 use super::node_marks::MarkChanges;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::VoterCount;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct DriftFacts {
     /// `kube_version`; without it, versions are not compared.
-    pub(super) version: Option<EtcdVersion>,
+    pub(super) version: Option<ReleaseVersion>,
     /// Those that `--limit` selects.
     pub(super) hosts: Vec<DeclaredHost>,
     /// Found by the whole inventory, whatever `--limit` says.
@@ -49,7 +49,7 @@ pub(super) enum MachineFinding {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct ComparedNode {
-    pub(super) kubelet: EtcdVersion,
+    pub(super) kubelet: ReleaseVersion,
     pub(super) is_ready: bool,
     pub(super) is_plane: bool,
     /// It is in `kube_node`, but has the control plane's taint, which the inventory doesn't list.

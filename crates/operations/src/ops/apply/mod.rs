@@ -27,7 +27,7 @@ use crate::steps::create::{self, ClusterPresence};
 use crate::steps::rolling::RollingOptions;
 use crate::wording::count_of;
 use carry_out::{ApplyContext, Reconciliation};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_journal::{FileLock, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ pub(crate) struct ClusterCreation {
     machines: create::CreationFindings,
     /// "3 nodes"
     nodes: String,
-    version: EtcdVersion,
+    version: ReleaseVersion,
 }
 
 impl Operation for ApplyOptions {

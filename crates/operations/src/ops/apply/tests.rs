@@ -10,8 +10,8 @@ use super::node_marks::{AppliedMarks, MarkChanges};
 use super::plan::plan;
 use crate::facts::node::parse_labels;
 use crate::steps::labels_taints::NodeMarks;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::VoterCount;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use serde_json::json;
 
 /// Names that begin with `cp` are of the control plane and etcd.
@@ -27,7 +27,7 @@ fn new_host(name: &str) -> DeclaredHost {
 
 /// cp1 to cp3, w1 and w2 run v1.35.11, as the inventory says.
 fn cluster() -> DriftFacts {
-    let version = EtcdVersion::parse("1.35.11");
+    let version = ReleaseVersion::parse("1.35.11");
     let hosts = ["cp1", "cp2", "cp3", "w1", "w2"]
         .map(new_host)
         .map(|host| DeclaredHost {
@@ -125,7 +125,7 @@ fn failures_are_no_differences() {
 #[test]
 fn hosts_join_before_others_leave_and_the_upgrade_is_last() {
     let mut facts = cluster();
-    facts.version = EtcdVersion::parse("1.36.7");
+    facts.version = ReleaseVersion::parse("1.36.7");
     facts.node_mut(3).marks.labels = vec!["disk=ssd".to_owned()];
     facts.hosts[1].has_expiring_certificates = true;
     facts.delete_from_inventory("cp1");
@@ -184,9 +184,9 @@ fn a_renamed_host_is_neither_joined_nor_removed() {
 #[test]
 fn versions_go_up_by_one_minor_version() {
     let mut facts = cluster();
-    facts.version = EtcdVersion::parse("1.35.10");
+    facts.version = ReleaseVersion::parse("1.35.10");
     assert_refused(&facts, &prune(1), "downgrade");
-    facts.version = EtcdVersion::parse("1.37.0");
+    facts.version = ReleaseVersion::parse("1.37.0");
     assert_refused(&facts, &prune(1), "can't skip a minor version");
     facts.version = None;
     assert_eq!(steps(&facts, &prune(1)), "");
@@ -207,7 +207,7 @@ fn interrupted_work_is_finished() {
     let with_holder = |holder, version| {
         let mut facts = cluster();
         facts.node_mut(3).holder = Some(holder);
-        facts.node_mut(3).kubelet = EtcdVersion::parse(version).expect("a version");
+        facts.node_mut(3).kubelet = ReleaseVersion::parse(version).expect("a version");
         steps(&facts, &prune(1))
     };
     let (join, upgrade) = ("Join w1 (3/1)", "Upgrade w1 to v1.35.11 (3/1)");

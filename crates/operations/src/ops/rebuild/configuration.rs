@@ -3,7 +3,7 @@
 use crate::facts::spec::ClusterSpec;
 use constcat::concat;
 use kopsrun_backup::ComponentConfig;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ impl StaticPod {
 
 /// The old cluster, as its backup set describes it.
 pub(super) struct RecordedCluster {
-    pub(super) version: EtcdVersion,
+    pub(super) version: ReleaseVersion,
     /// Of the control-plane nodes.
     pub(super) addresses: BTreeSet<String>,
     pub(super) configuration: Json,

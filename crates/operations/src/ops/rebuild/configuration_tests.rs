@@ -36,7 +36,7 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
     };
     RecordedCluster {
         command,
-        version: EtcdVersion::parse("1.35.2").expect("a version"),
+        version: ReleaseVersion::parse("1.35.2").expect("a version"),
         addresses: ["10.0.0.1".to_owned(), "fd00::1".to_owned()].into(),
         configuration: json!({
             "apiVersion": "kubeadm.k8s.io/v1beta4",
@@ -63,7 +63,7 @@ fn configure(variables: &Json, old: &RecordedCluster) -> RebuildConfiguration {
 fn the_set_wins_where_the_data_depends_on_it() {
     let variables = json!({ "kube_version": "1.36.0", "kube_pods_subnet": "10.9.0.0/16" });
     let new = configure(&variables, &recorded_cluster());
-    assert_eq!(new.spec.version, EtcdVersion::parse("1.35.2"));
+    assert_eq!(new.spec.version, ReleaseVersion::parse("1.35.2"));
     assert_eq!(new.spec.pod_subnet, "10.5.0.0/16");
     assert_eq!(new.spec.image_repository, "mirror:5000");
     assert_eq!(

@@ -12,9 +12,9 @@ use kopsrun_backup::{
     ApiServerFile, ApiServerFiles, BackupSet, ControlPlaneArchive, DecryptionKeys, PlainFile,
     archive,
 };
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings::{MANIFESTS_ASIDE, host_of};
 use kopsrun_cluster::etcd::kube_object;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
@@ -112,10 +112,10 @@ impl SetContents {
             .image
             .as_deref()
             .and_then(|image| image.split('@').next());
-        let version = image.and_then(|image| EtcdVersion::parse(image.rsplit_once(':')?.1));
+        let version = image.and_then(|image| ReleaseVersion::parse(image.rsplit_once(':')?.1));
         let version = version.or(configuration["kubernetesVersion"]
             .as_str()
-            .and_then(EtcdVersion::parse));
+            .and_then(ReleaseVersion::parse));
         let members = snapshot_manifest.members.iter();
         let cluster = RecordedCluster {
             version: version

@@ -9,10 +9,9 @@ use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
 use kopsrun_backup::snapshot::{FILE, check};
 use kopsrun_backup::{SnapshotSource, UnpackDirectory};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHostError;
-use kopsrun_cluster::etcd::temporary_etcd::{
-    EtcdVersion, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
-};
+use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcd, TemporaryEtcdHost, TrialResult};
 use kopsrun_cluster::etcd::wal;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::{FileName, HostPath, JoinName};
@@ -237,7 +236,7 @@ async fn describe(
     survivor: &SurvivingData,
     etcd: &mut TrialResult,
     path: &Path,
-    version: EtcdVersion,
+    version: ReleaseVersion,
 ) -> Result<SnapshotManifest, StepFailure> {
     let file = path.to_owned();
     let checked = tokio::task::spawn_blocking(move || check(&file))

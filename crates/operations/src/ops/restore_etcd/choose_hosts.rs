@@ -11,9 +11,9 @@ use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::stored_data;
 use futures::future::join_all;
 use kopsrun_backup::{ArchivedHost, BackupSet};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::RecordedRun;
 use std::path::PathBuf;
 
@@ -29,7 +29,7 @@ pub(super) struct ChosenHosts {
 pub(super) async fn choose_hosts(
     cx: &RunContext,
     options: &RestoreEtcdOptions,
-    (set, of): (Option<&BackupSet>, Option<EtcdVersion>),
+    (set, of): (Option<&BackupSet>, Option<ReleaseVersion>),
     remotes: &[RemoteHost],
 ) -> Result<ChosenHosts, StepFailure> {
     let (mut hosts, mut empty, mut first_lack) = (Vec::new(), Vec::new(), None);
@@ -154,10 +154,10 @@ pub(super) fn open_node_archive(
 async fn collect_binaries(
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
-    of: Option<EtcdVersion>,
+    of: Option<ReleaseVersion>,
     hosts: &mut [RestoreHost],
 ) -> Result<(), StepFailure> {
-    let fits = |version: EtcdVersion| of.is_none_or(|of| version.can_start_from(of));
+    let fits = |version: ReleaseVersion| of.is_none_or(|of| version.can_start_from(of));
     let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
     let lacks = |host: &RestoreHost| match host.machine.version {
         None => true,
@@ -179,7 +179,7 @@ async fn collect_binaries(
                 .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
             // What a step before this one has brought.
             found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
-            for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
+            for release in of.map(ReleaseVersion::fitting_releases).unwrap_or_default() {
                 for host in hosts.iter() {
                     let takers = hosts.iter().filter(|taker| lacks(taker));
                     let checks = takers.map(|taker| {

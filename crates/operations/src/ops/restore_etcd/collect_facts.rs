@@ -13,8 +13,8 @@ use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::{self, stored_data};
 use crate::tools::backup::snapshot;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster, PlainFile, SetListing};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the steps work with.
@@ -44,7 +44,7 @@ pub(super) async fn gather(
     let snapshot = open_snapshot(&cx.site, &set).await?;
     let (remotes, closed) = etcd::connect_hosts(&cx.site, groups::list_group(&cx.site)?).await;
     let closed = Vec::from_iter(closed.into_iter().map(|(host, why)| (host, why.message)));
-    let set_version = EtcdVersion::parse(&snapshot_manifest.etcd_version);
+    let set_version = ReleaseVersion::parse(&snapshot_manifest.etcd_version);
     let ChosenHosts {
         hosts,
         empty,

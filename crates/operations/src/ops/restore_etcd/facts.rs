@@ -3,8 +3,8 @@
 use crate::facts::etcd::detect_quorum::AnsweringMajority;
 use crate::facts::etcd::inspect_machine::DataDirState;
 use crate::facts::etcd::member_host::{FutureMember, RestoreMachine};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::ids;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use serde::{Deserialize, Serialize};
 
 /// Written down before the first change; a later try of the same restore goes on with it.
@@ -59,7 +59,7 @@ impl RestoreIntent {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreFacts {
     pub set: String,
-    pub set_version: Option<EtcdVersion>,
+    pub set_version: Option<ReleaseVersion>,
     pub set_revision: i64,
     pub set_keys: u64,
     /// etcd's id of the cluster that was backed up.

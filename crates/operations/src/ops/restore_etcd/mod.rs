@@ -26,8 +26,8 @@ use crate::facts::etcd::{separate_planes, status};
 use crate::tools::backup::drill;
 use crate::wording::count_of;
 use futures::future::{join_all, try_join_all};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::LockHolder;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -166,7 +166,7 @@ async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<Stri
 pub(crate) async fn preview_restore(
     cx: &RunContext,
     options: &RestoreEtcdOptions,
-    (version, size): (Option<EtcdVersion>, u64),
+    (version, size): (Option<ReleaseVersion>, u64),
 ) -> Result<Vec<String>, StepFailure> {
     let remotes = status::remotes(&cx.site).await;
     let chosen = choose_hosts::choose_hosts(cx, options, (None, version), &remotes).await?;

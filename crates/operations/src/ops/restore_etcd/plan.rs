@@ -6,8 +6,8 @@ use crate::facts::etcd::etcd_service::no_kubelet;
 use crate::facts::etcd::member_host::RestoreMachine;
 use crate::wording::count_of;
 use constcat::concat;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::quorum;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 
 /// How far etcd's tool raises the revision: further than any cluster can have gone since it was seen. Raft's index says nothing of
@@ -220,7 +220,7 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
 /// Whether data of this version and size can be restored on them.
 pub(super) fn machines(
     machines: &[RestoreMachine],
-    of: Option<EtcdVersion>,
+    of: Option<ReleaseVersion>,
     size: u64,
 ) -> Result<(), StepFailure> {
     for machine in machines {
@@ -228,7 +228,7 @@ pub(super) fn machines(
         if !machine.can_run {
             return Err(no_kubelet(host));
         }
-        let fits = |version| of.is_none_or(|of| EtcdVersion::can_start_from(version, of));
+        let fits = |version| of.is_none_or(|of| ReleaseVersion::can_start_from(version, of));
         match machine.version {
             None => {
                 return Err(StepFailure::new(format!(

@@ -11,7 +11,7 @@ fn machine(host: &str) -> RestoreMachine {
             member: format!("etcd-{host}"),
             peer_urls: vec![format!("https://{host}:2380")],
         },
-        version: EtcdVersion::parse("3.5.16"),
+        version: ReleaseVersion::parse("3.5.16"),
         bumps: true,
         can_run: true,
         free: Some(10 << 30),
@@ -33,7 +33,7 @@ fn serves(cluster_id: u64, healthy: usize, voters: usize) -> Option<AnsweringMaj
 fn lost() -> RestoreFacts {
     RestoreFacts {
         set: "cluster-1".to_owned(),
-        set_version: EtcdVersion::parse("3.5.16"),
+        set_version: ReleaseVersion::parse("3.5.16"),
         set_revision: 100,
         set_keys: 40,
         set_cluster: Some(7),
@@ -284,7 +284,7 @@ fn what_would_do_harm_is_refused() {
         &["c has no etcd", "--programs"],
     );
     refused(
-        &with(|f| f.machines[1].version = EtcdVersion::parse("3.4.9")),
+        &with(|f| f.machines[1].version = ReleaseVersion::parse("3.4.9")),
         &overrides,
         &["b has etcd 3.4.9", "3.5.16"],
     );

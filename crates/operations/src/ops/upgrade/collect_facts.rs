@@ -17,7 +17,7 @@ use crate::steps::readiness;
 use crate::steps::rolling::AT_ONCE;
 use crate::steps::rolling::RollingTarget;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,13 +74,13 @@ pub(super) async fn facts(
 }
 
 /// The version of the API server of this very host.
-pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<EtcdVersion> {
+pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<ReleaseVersion> {
     let version = api::plane(site, host).await.ok()?.version().await.ok()?;
-    EtcdVersion::parse(&version)
+    ReleaseVersion::parse(&version)
 }
 
 /// What programs still ask for, and won't find any more. Each API server knows of those that have asked it.
-pub(super) async fn removed_api_usage(site: &ClusterSite, to: EtcdVersion) -> Vec<String> {
+pub(super) async fn removed_api_usage(site: &ClusterSite, to: ReleaseVersion) -> Vec<String> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let asked = control_plane_hosts.iter().map(|host| async move {
         let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
@@ -100,7 +100,7 @@ fn observe_node(
 ) -> Result<ObservedNode, StepFailure> {
     let name = node::name(node).to_owned();
     let reported = kubelet_version(node);
-    let kubelet = EtcdVersion::parse(reported).ok_or_else(|| {
+    let kubelet = ReleaseVersion::parse(reported).ok_or_else(|| {
         StepFailure::new(format!(
             "{name}: '{reported}' is not a valid kubelet version"
         ))
@@ -118,7 +118,7 @@ fn observe_node(
 }
 
 /// The oldest version among etcd's members, and the host of its leader.
-async fn etcd(site: &ClusterSite) -> (Option<EtcdVersion>, Option<String>) {
+async fn etcd(site: &ClusterSite) -> (Option<ReleaseVersion>, Option<String>) {
     let Ok((etcd, _)) = status::open(site).await else {
         return (None, None);
     };
@@ -127,7 +127,7 @@ async fn etcd(site: &ClusterSite) -> (Option<EtcdVersion>, Option<String>) {
     };
     let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
     let oldest = statuses
-        .filter_map(|s| EtcdVersion::parse(&s.version))
+        .filter_map(|s| ReleaseVersion::parse(&s.version))
         .min();
     let leader = view.leader.and_then(|id| view.by_id(id));
     let host = leader.and_then(|leader| {

@@ -7,8 +7,8 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::settings::{self, COMPONENTS, KUBELET_FILE, find_missing, list_flags};
 use crate::steps::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::KubeClient;
 use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,7 +171,7 @@ async fn read_manifest_edits(
     let mut parts = output.split("#kopsrun");
     let kubeadm = parts
         .next()
-        .and_then(|version| EtcdVersion::parse(version.trim()));
+        .and_then(|version| ReleaseVersion::parse(version.trim()));
     let mut edits = Vec::new();
     for ((name, section), live) in COMPONENTS.into_iter().zip(&live) {
         let rendered = parts
@@ -211,7 +211,7 @@ fn find_manifest_edits(
     live: &Json,
     rendered: &Json,
     section: &Json,
-    kubeadm: Option<EtcdVersion>,
+    kubeadm: Option<ReleaseVersion>,
 ) -> Vec<String> {
     if live.is_null() {
         return Vec::new();
@@ -221,7 +221,7 @@ fn find_manifest_edits(
             .as_str()
             .unwrap_or_default();
         let (name, tag) = image.rsplit_once(':').unwrap_or((image, ""));
-        (name.to_owned(), EtcdVersion::parse(tag))
+        (name.to_owned(), ReleaseVersion::parse(tag))
     };
     let ((name, version), (new_name, _)) = (image(live), image(rendered));
     // Another release of kubeadm has other probes and defaults, which nobody has edited.
@@ -327,7 +327,7 @@ mod tests {
             &live,
             &pod(kubeadm),
             &Json::Null,
-            EtcdVersion::parse(kubeadm),
+            ReleaseVersion::parse(kubeadm),
         )
         .join("; ")
     }

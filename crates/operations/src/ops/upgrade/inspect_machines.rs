@@ -9,7 +9,7 @@ use crate::facts::machine::{check_node_layout, read_machine};
 use crate::facts::node;
 use crate::steps::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};
@@ -40,7 +40,7 @@ pub(super) async fn check(
     kube: &KubeClient,
     nodes: &[Node],
     targets: &BTreeMap<String, UpgradeTarget>,
-    route: &[EtcdVersion],
+    route: &[ReleaseVersion],
 ) -> Result<Vec<String>, StepFailure> {
     // `kubeadm upgrade` writes the kubelet's settings anew, from here.
     let shared = kube.config_map("kube-system", "kubelet-config").await?;
@@ -78,13 +78,13 @@ pub(super) async fn check(
         };
         let kubeadm = found
             .lines()
-            .find_map(|line| EtcdVersion::parse(line.strip_prefix("kubeadm-version ")?));
+            .find_map(|line| ReleaseVersion::parse(line.strip_prefix("kubeadm-version ")?));
         let containerd = info.container_runtime_version.strip_prefix("containerd://");
         Ok::<_, StepFailure>(KubeletMachine {
             host: host.to_owned(),
             kubelet: target.before,
-            kernel: EtcdVersion::parse(&info.kernel_version),
-            containerd: containerd.and_then(|text| EtcdVersion::parse(text.split('~').next()?)),
+            kernel: ReleaseVersion::parse(&info.kernel_version),
+            containerd: containerd.and_then(|text| ReleaseVersion::parse(text.split('~').next()?)),
             flags: next_flags(&found, &target.provisioner, route),
             refuses_cgroups: has("cgroup-v1") && !allows_cgroup_v1,
             skips_kubeadm: target.provisioner == NodeProvisioner::Kubeadm
@@ -133,7 +133,7 @@ async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<St
 fn next_flags(
     found: &str,
     provisioner: &NodeProvisioner,
-    route: &[EtcdVersion],
+    route: &[ReleaseVersion],
 ) -> BTreeSet<String> {
     const POD_INFRA: &str = "pod-infra-container-image";
     let is_tidied = route.iter().any(|version| version.minor == 35);
@@ -178,7 +178,10 @@ mod tests {
     fn only_kubeadm_1_35_takes_its_flag_away() {
         let found = "running pod-infra-container-image\nkubeadm pod-infra-container-image\nconfigured config\n";
         let count = |found: &str, versions: &str| {
-            let route: Vec<_> = versions.split(' ').filter_map(EtcdVersion::parse).collect();
+            let route: Vec<_> = versions
+                .split(' ')
+                .filter_map(ReleaseVersion::parse)
+                .collect();
             next_flags(found, &NodeProvisioner::Kubeadm, &route).len()
         };
         assert_eq!(count(found, "1.35.1 1.36.0"), 1);

@@ -9,7 +9,7 @@ use crate::facts::node;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::is_ready;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -20,7 +20,7 @@ const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config"
 #[derive(Clone)]
 pub(super) struct UpgradeTarget {
     pub(super) node: RollingTarget,
-    pub(super) before: EtcdVersion,
+    pub(super) before: ReleaseVersion,
     pub(super) provisioner: NodeProvisioner,
 }
 
@@ -188,7 +188,7 @@ impl NodeChange for KubernetesChange {
         Box::pin(async {
             Ok(!target.plane
                 || collect_facts::server(&rollout.cx.site, &target.host).await
-                    == EtcdVersion::parse(&self.version))
+                    == ReleaseVersion::parse(&self.version))
         })
     }
 

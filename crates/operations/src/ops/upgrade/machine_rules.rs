@@ -1,7 +1,7 @@
 //! What versions of Kubernetes need of a machine: rules as data with their sources. Pure.
 
 use crate::engine::StepFailure;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use std::collections::BTreeSet;
 
 /// What the rules ask about.
@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 )]
 pub(super) struct KubeletMachine {
     pub(super) host: String,
-    pub(super) kubelet: EtcdVersion,
-    pub(super) kernel: Option<EtcdVersion>,
+    pub(super) kubelet: ReleaseVersion,
+    pub(super) kernel: Option<ReleaseVersion>,
     /// None with another container runtime.
-    pub(super) containerd: Option<EtcdVersion>,
+    pub(super) containerd: Option<ReleaseVersion>,
     /// Of the new kubelet, without dashes in front and without values.
     pub(super) flags: BTreeSet<String>,
     /// It has cgroup v1, and the new kubelet isn't configured to accept that.
@@ -30,7 +30,7 @@ pub(super) struct KubeletMachine {
 impl KubeletMachine {
     fn has_containerd_before(&self, [major, minor, patch]: [u32; 3]) -> bool {
         self.containerd.is_some_and(|own| {
-            own < EtcdVersion {
+            own < ReleaseVersion {
                 major,
                 minor,
                 patch,
@@ -149,7 +149,7 @@ const REMOVED_FLAGS: [(u32, &str); 3] = [
 /// A kubelet of version `to` wouldn't start; the hints say where and why.
 pub(super) fn apply(
     machines: &[KubeletMachine],
-    to: EtcdVersion,
+    to: ReleaseVersion,
 ) -> Result<Vec<String>, StepFailure> {
     let line = |applies: &dyn Fn(&KubeletMachine) -> bool, text: &str| {
         let hosts = machines.iter().filter(|machine| applies(machine));
@@ -190,7 +190,7 @@ mod tests {
         let mut machine = KubeletMachine::default();
         change(&mut machine);
         [34, 35, 36, 37, 38].map(|minor| {
-            let to = EtcdVersion {
+            let to = ReleaseVersion {
                 major: 1,
                 minor,
                 patch: 0,
@@ -213,15 +213,15 @@ mod tests {
         );
         assert_eq!(
             counts(|machine| {
-                machine.containerd = EtcdVersion::parse("1.7.28");
+                machine.containerd = ReleaseVersion::parse("1.7.28");
                 machine.has_containerd_format_1 = true;
             }),
             [Ok(0), Ok(0), Ok(2), Ok(2), Err(1)]
         );
         assert_eq!(
             counts(|machine| {
-                machine.kernel = EtcdVersion::parse("4.18.0-553.el8_10.x86_64");
-                machine.containerd = EtcdVersion::parse("v2.3.4");
+                machine.kernel = ReleaseVersion::parse("4.18.0-553.el8_10.x86_64");
+                machine.containerd = ReleaseVersion::parse("v2.3.4");
                 machine.has_selinux = true;
             }),
             [Ok(0), Ok(1), Ok(1), Ok(2), Ok(2)]

@@ -33,7 +33,7 @@ use crate::steps::lock_cluster;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, steps};
 use crate::wording::count_of;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::KubeClient;
 use kubernetes_change::{KubernetesChange, UpgradeTarget};
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,7 @@ pub(crate) struct UpgradeFindings {
     etcd: Option<EtcdUpgradeFindings>,
     /// One for each version on the way, and at least one.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
-    to: EtcdVersion,
+    to: ReleaseVersion,
     /// "3 nodes"
     nodes: String,
 }
@@ -201,7 +201,7 @@ async fn check_cluster(
     kube: &KubeClient,
     options: &UpgradeOptions,
     targets: &BTreeMap<String, UpgradeTarget>,
-    to: EtcdVersion,
+    to: ReleaseVersion,
 ) -> Result<Vec<String>, StepFailure> {
     let nodes: Vec<_> = targets.values().map(|target| &target.node).collect();
     let mut notes = rolling::survey_pods(kube, &nodes, &options.rolling.drain).await?;

@@ -4,7 +4,7 @@ use super::{UpgradeOptions, route, version_skew};
 use crate::engine::StepFailure;
 use crate::facts::node::disruption_budget::BudgetNode;
 use crate::steps::rolling;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use std::collections::BTreeSet;
 
 /// A node as it was seen.
@@ -16,8 +16,8 @@ pub struct ObservedNode {
     pub host: String,
     pub plane: bool,
     /// The version of its API server; none where it has none, or none that answers.
-    pub server: Option<EtcdVersion>,
-    pub kubelet: EtcdVersion,
+    pub server: Option<ReleaseVersion>,
+    pub kubelet: ReleaseVersion,
     pub zone: String,
     /// It is ready and takes pods.
     pub serves: bool,
@@ -31,7 +31,7 @@ pub struct ObservedNode {
 
 impl ObservedNode {
     /// It is meant, and something is left to do until it runs `version`.
-    fn waits_for(&self, version: EtcdVersion) -> bool {
+    fn waits_for(&self, version: ReleaseVersion) -> bool {
         let has_it = self.kubelet == version && self.server.is_none_or(|own| own == version);
         self.chosen && !(has_it && self.fit)
     }
@@ -42,7 +42,7 @@ impl ObservedNode {
 pub struct UpgradeFacts {
     pub nodes: Vec<ObservedNode>,
     /// The oldest version among the members of etcd; none where it can't be asked.
-    pub etcd: Option<EtcdVersion>,
+    pub etcd: Option<ReleaseVersion>,
     /// A run holds a node.
     pub is_begun: bool,
     /// Who else works on the nodes, a sentence each.
@@ -52,7 +52,7 @@ pub struct UpgradeFacts {
 /// One version on the way.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VersionPlan {
-    pub version: EtcdVersion,
+    pub version: ReleaseVersion,
     /// Nodes that are worked on together, in their order, as they will be before.
     pub waves: Vec<Vec<ObservedNode>>,
     /// Workers that are meant, and leave this version out.
@@ -81,7 +81,7 @@ impl UpgradePlan {
 /// Each version is judged by the cluster as the one before leaves it.
 pub fn plan(
     facts: &UpgradeFacts,
-    to: EtcdVersion,
+    to: ReleaseVersion,
     options: &UpgradeOptions,
 ) -> Result<UpgradePlan, StepFailure> {
     let route = route::route(&facts.nodes, to, &options.via)?;
@@ -126,7 +126,7 @@ pub fn plan(
 
 fn waves(
     nodes: &[ObservedNode],
-    to: EtcdVersion,
+    to: ReleaseVersion,
     options: &UpgradeOptions,
 ) -> Result<Vec<Vec<ObservedNode>>, StepFailure> {
     let (control_plane_hosts, workers): (Vec<_>, Vec<_>) =
@@ -162,7 +162,7 @@ fn waves(
     })
 }
 
-fn notes(facts: &UpgradeFacts, to: EtcdVersion, options: &UpgradeOptions) -> Vec<String> {
+fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> Vec<String> {
     let mut notes = facts.others_at_work.clone();
     let stays = |node: &&ObservedNode| !node.chosen && node.kubelet != to;
     let stay: Vec<String> = facts

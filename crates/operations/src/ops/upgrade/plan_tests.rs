@@ -1,7 +1,7 @@
 use super::*;
 
-fn version(minor: u32) -> EtcdVersion {
-    EtcdVersion {
+fn version(minor: u32) -> ReleaseVersion {
+    ReleaseVersion {
         major: 1,
         minor,
         patch: 0,
@@ -24,7 +24,7 @@ fn cluster() -> UpgradeFacts {
     };
     UpgradeFacts {
         nodes: (1..=7).map(node).collect(),
-        etcd: EtcdVersion::parse("3.4.23"),
+        etcd: ReleaseVersion::parse("3.4.23"),
         ..UpgradeFacts::default()
     }
 }

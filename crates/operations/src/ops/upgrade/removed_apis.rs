@@ -1,12 +1,12 @@
 //! What programs still ask the API servers for although the next version doesn't serve it any more. API servers count it themselves.
 
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use std::collections::BTreeSet;
 
 const COUNTED: &str = "apiserver_requested_deprecated_apis{";
 
 /// `policy/v1beta1 poddisruptionbudgets` for each, from the metrics of an API server (since 1.19).
-pub(super) fn parse_removed_apis(metrics: &str, to: EtcdVersion) -> BTreeSet<String> {
+pub(super) fn parse_removed_apis(metrics: &str, to: ReleaseVersion) -> BTreeSet<String> {
     let counted = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(COUNTED));
@@ -15,7 +15,7 @@ pub(super) fn parse_removed_apis(metrics: &str, to: EtcdVersion) -> BTreeSet<Str
         .collect()
 }
 
-fn removed_api(labels: &str, to: EtcdVersion) -> Option<String> {
+fn removed_api(labels: &str, to: ReleaseVersion) -> Option<String> {
     let label = |name: &str| {
         let (_, rest) = labels.split_once(&format!("{name}=\""))?;
         rest.split('"').next()
@@ -42,8 +42,9 @@ apiserver_requested_deprecated_apis{group="",removed_release="",resource="compon
 apiserver_requested_deprecated_apis{group="extensions",removed_release="1.22",resource="ingresses",subresource="",version="v1beta1"} 1
 apiserver_request_total{code="200"} 3
 "#;
-        let removed_by =
-            |text: &str| parse_removed_apis(metrics, EtcdVersion::parse(text).expect("a version"));
+        let removed_by = |text: &str| {
+            parse_removed_apis(metrics, ReleaseVersion::parse(text).expect("a version"))
+        };
         assert!(removed_by("1.21.0").is_empty());
         assert_eq!(removed_by("1.24.0").len(), 1);
         let all: Vec<String> = removed_by("1.25.3").into_iter().collect();

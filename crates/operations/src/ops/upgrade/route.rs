@@ -3,19 +3,19 @@
 use super::plan::ObservedNode;
 use super::version_skew;
 use crate::engine::StepFailure;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 
-pub(super) fn parse_version(text: &str) -> Result<EtcdVersion, StepFailure> {
-    EtcdVersion::parse(text)
+pub(super) fn parse_version(text: &str) -> Result<ReleaseVersion, StepFailure> {
+    ReleaseVersion::parse(text)
         .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.34.2")))
 }
 
 /// Those of `via` that aren't passed yet, then `to`. One is passed as soon as an API server has the next: so the same command goes on.
 pub(super) fn route(
     nodes: &[ObservedNode],
-    to: EtcdVersion,
+    to: ReleaseVersion,
     via: &[String],
-) -> Result<Vec<EtcdVersion>, StepFailure> {
+) -> Result<Vec<ReleaseVersion>, StepFailure> {
     let mut route: Vec<_> = via
         .iter()
         .map(|text| parse_version(text))
@@ -23,7 +23,7 @@ pub(super) fn route(
     route.sort();
     route.push(to);
     let is_next =
-        |pair: &&[EtcdVersion]| pair[0].major == to.major && pair[0].minor < pair[1].minor;
+        |pair: &&[ReleaseVersion]| pair[0].major == to.major && pair[0].minor < pair[1].minor;
     if let Some(pair) = route.windows(2).find(|pair| !is_next(pair)) {
         return Err(StepFailure::new(format!(
             "--via v{} is not on the upgrade path to v{}",
@@ -67,8 +67,8 @@ pub(super) fn route(
 pub(super) fn stops_at(
     node: &ObservedNode,
     all: &[ObservedNode],
-    version: EtcdVersion,
-    next: EtcdVersion,
+    version: ReleaseVersion,
+    next: ReleaseVersion,
 ) -> bool {
     let is_behind = |plane: &ObservedNode| {
         plane

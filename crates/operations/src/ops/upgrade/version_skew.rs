@@ -3,7 +3,7 @@
 use super::plan::ObservedNode;
 use crate::engine::StepFailure;
 use crate::ops::upgrade_etcd::releases::LEAVES;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 
 /// Kubernetes' policy, for all that is said about minor versions here.
 const POLICY: &str = "https://kubernetes.io/releases/version-skew-policy/";
@@ -28,12 +28,12 @@ fn rule_for_minor<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
     row.unwrap_or(&table[0]).1
 }
 
-pub(super) fn is_too_old(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
+pub(super) fn is_too_old(kubelet: ReleaseVersion, server: ReleaseVersion) -> bool {
     kubelet.minor + rule_for_minor(&BEHIND, kubelet.minor) < server.minor
 }
 
 /// Whether a kubelet may speak to an API server: it is never newer, and not much older.
-pub(crate) fn is_supported_skew(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
+pub(crate) fn is_supported_skew(kubelet: ReleaseVersion, server: ReleaseVersion) -> bool {
     kubelet.minor <= server.minor && !is_too_old(kubelet, server)
 }
 
@@ -43,7 +43,7 @@ fn skew_refusal(why: String) -> StepFailure {
 
 /// Whether the chosen nodes may go to this version while the others stay as they are. `back`: to programs that they had before.
 pub(super) fn check_skew(
-    to: EtcdVersion,
+    to: ReleaseVersion,
     nodes: &[ObservedNode],
     back: bool,
 ) -> Result<(), StepFailure> {
@@ -81,7 +81,7 @@ pub(super) fn check_skew(
 }
 
 /// API servers go to `to`, one after the other.
-fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
+fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     for (node, now) in nodes.iter().filter_map(|n| Some((n, n.server?))) {
         if now.minor.abs_diff(to.minor) > APART {
             let next = now.minor.min(to.minor) + 1;
@@ -123,7 +123,7 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
 }
 
 /// Kubelets are never newer than the API server that they may meet.
-fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
+fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     let Some(worker) = nodes.iter().find(|node| node.chosen && !node.plane) else {
         return Ok(());
     };
@@ -146,14 +146,14 @@ fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
 }
 
 /// What is to be said of the etcd that they will meet. An error: the new API servers can't work with it.
-pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, StepFailure> {
+pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<String>, StepFailure> {
     let (_, least, comes_with) = ETCD
         .iter()
         .rev()
         .find(|row| row.0 <= to.minor)
         .unwrap_or(&ETCD[0]);
     let [major, minor, patch] = *least;
-    let least = EtcdVersion {
+    let least = ReleaseVersion {
         major,
         minor,
         patch,
@@ -168,7 +168,7 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
     if now.minor >= *comes_with {
         return Ok(None);
     }
-    let wanted = EtcdVersion {
+    let wanted = ReleaseVersion {
         major: 3,
         minor: *comes_with,
         patch: 0,
@@ -180,7 +180,7 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
 }
 
 /// The versions that etcd goes through.
-fn etcd_upgrade_path(now: EtcdVersion, wanted: EtcdVersion) -> String {
+fn etcd_upgrade_path(now: ReleaseVersion, wanted: ReleaseVersion) -> String {
     let mut stations = Vec::new();
     for minor in now.minor..=wanted.minor {
         let leaves = rule_for_minor(&LEAVES, minor);

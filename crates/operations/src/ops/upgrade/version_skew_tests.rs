@@ -1,7 +1,7 @@
 use super::*;
 
-fn version(minor: u32) -> EtcdVersion {
-    EtcdVersion {
+fn version(minor: u32) -> ReleaseVersion {
+    ReleaseVersion {
         major: 1,
         minor,
         patch: 2,
@@ -101,7 +101,7 @@ fn the_way_back_goes_one_step() {
 
 #[test]
 fn etcd_version_is_checked_and_its_upgrade_path_named() {
-    let etcd_of = |minor, patch| EtcdVersion {
+    let etcd_of = |minor, patch| ReleaseVersion {
         major: 3,
         minor,
         patch,

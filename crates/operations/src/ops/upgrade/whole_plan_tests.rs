@@ -4,7 +4,7 @@ use crate::test_cluster::{TestCluster, assert_plan};
 #[test]
 fn both_versions_are_staged_before_the_first_node_is_drained() {
     let cluster = TestCluster::new();
-    let version = |text| EtcdVersion::parse(text).expect("a version");
+    let version = |text| ReleaseVersion::parse(text).expect("a version");
     let (before, to) = (version("1.33.4"), version("1.35.2"));
     let mut options = UpgradeOptions::default();
     options.via.push("1.34.3".to_owned());

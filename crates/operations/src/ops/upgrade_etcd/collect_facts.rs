@@ -17,8 +17,8 @@ use crate::facts::node::api;
 use kopsrun_backup::find_certificates::FileRights;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdBinaries;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
@@ -105,14 +105,14 @@ async fn check_program(host: &RestoreHost) -> Result<Vec<String>, StepFailure> {
 }
 
 /// None unless it is healthy.
-pub(super) fn running_version(seen: &ObservedMember) -> Option<EtcdVersion> {
-    EtcdVersion::parse(&seen.status.as_ref()?.version).filter(|_| seen.healthy())
+pub(super) fn running_version(seen: &ObservedMember) -> Option<ReleaseVersion> {
+    ReleaseVersion::parse(&seen.status.as_ref()?.version).filter(|_| seen.healthy())
 }
 
 /// Those that `options` name.
 pub(super) async fn releases(
     options: &EtcdUpgradeOptions,
-) -> Result<BTreeMap<EtcdVersion, EtcdRelease>, StepFailure> {
+) -> Result<BTreeMap<ReleaseVersion, EtcdRelease>, StepFailure> {
     let mut all = BTreeMap::<_, EtcdRelease>::new();
     for dir in &options.programs {
         let found = EtcdBinaries::find(dir)
@@ -129,7 +129,7 @@ pub(super) async fn releases(
     for image in &options.images {
         let version = image
             .rsplit_once(':')
-            .and_then(|(_, tag)| EtcdVersion::parse(tag))
+            .and_then(|(_, tag)| ReleaseVersion::parse(tag))
             .filter(|_| !image.contains(char::is_whitespace));
         let version = version.ok_or_else(|| {
             StepFailure::new(format!(
@@ -144,10 +144,10 @@ pub(super) async fn releases(
 /// A member may be down only because a run was killed while it restarted.
 pub(super) fn route(
     etcd_upgrade: &EtcdUpgrade,
-    oldest: EtcdVersion,
+    oldest: ReleaseVersion,
     to: &str,
     prefix: &str,
-) -> Result<Vec<EtcdVersion>, StepFailure> {
+) -> Result<Vec<ReleaseVersion>, StepFailure> {
     let there = Vec::from_iter(etcd_upgrade.releases.keys().copied());
     let mut route = releases::route(oldest, to, &there, prefix)?;
     for member in &etcd_upgrade.members {
@@ -178,7 +178,7 @@ pub(super) fn route(
 /// Notes for the plan. The error names all that is in the way, on all members.
 pub(super) async fn check_hosts(
     etcd_upgrade: &EtcdUpgrade,
-    route: &[EtcdVersion],
+    route: &[ReleaseVersion],
 ) -> Result<Vec<String>, StepFailure> {
     let Some(goal) = route.last() else {
         return Ok(Vec::new());
@@ -260,7 +260,7 @@ pub(super) async fn check_hosts(
 /// The next manifest that kubeadm writes has to start too.
 async fn check_kubeadm(
     etcd_upgrade: &EtcdUpgrade,
-    goal: EtcdVersion,
+    goal: ReleaseVersion,
 ) -> Result<Option<String>, StepFailure> {
     if !etcd_upgrade
         .members
@@ -278,7 +278,7 @@ async fn check_kubeadm(
         .unwrap_or_default();
     let kubernetes = text
         .lines()
-        .find_map(|line| EtcdVersion::parse(line.strip_prefix("kubernetesVersion:")?));
+        .find_map(|line| ReleaseVersion::parse(line.strip_prefix("kubernetesVersion:")?));
     if goal.minor >= 7 && kubernetes.is_some_and(|version| version.minor < 34) {
         return Ok(Some(
             "kubeadm before 1.34 writes flags that etcd 3.7 refuses: upgrade Kubernetes first"

@@ -17,7 +17,7 @@ use crate::steps::lock_cluster;
 use crate::steps::readiness;
 use crate::wording::count_of;
 use kopsrun_cluster::EtcdCluster;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ struct UpgradedMember {
     id: u64,
     host: RestoreHost,
     /// What it ran when the plan was made; none: it was down.
-    running: Option<EtcdVersion>,
+    running: Option<ReleaseVersion>,
     /// An API server was ready beside it then. It may know no other member.
     serves_api: bool,
 }
@@ -62,7 +62,7 @@ struct EtcdUpgrade {
     etcd: EtcdCluster,
     /// In their order: one that is down first, the leader last.
     members: Vec<UpgradedMember>,
-    releases: BTreeMap<EtcdVersion, EtcdRelease>,
+    releases: BTreeMap<ReleaseVersion, EtcdRelease>,
     limit: Duration,
     /// The same for the etcd for events, which shares the programs.
     events: Option<Arc<Self>>,
@@ -73,7 +73,7 @@ impl EtcdUpgrade {
     async fn read(
         cx: &RunContext,
         options: &EtcdUpgradeOptions,
-        mut releases: BTreeMap<EtcdVersion, EtcdRelease>,
+        mut releases: BTreeMap<ReleaseVersion, EtcdRelease>,
     ) -> Result<Arc<Self>, StepFailure> {
         let (etcd, _) = status::open(&cx.site).await?;
         let members = collect_facts::members(&cx.site, &etcd).await?;
@@ -107,7 +107,7 @@ impl EtcdUpgrade {
         Ok(new(cx.site.clone(), etcd, members, for_events))
     }
 
-    fn oldest_version(&self) -> EtcdVersion {
+    fn oldest_version(&self) -> ReleaseVersion {
         let running = self.members.iter().filter_map(|member| member.running);
         running.min().unwrap_or_default()
     }
@@ -137,7 +137,7 @@ impl EtcdUpgrade {
         &self,
         to: &str,
         prefix: &str,
-        main: EtcdVersion,
+        main: ReleaseVersion,
     ) -> Result<ReleaseRoute, StepFailure> {
         let label = |mut why: StepFailure| {
             why.message = format!("{}: {}", events::NAME, why.message);
@@ -165,7 +165,7 @@ impl EtcdUpgrade {
 /// The releases that one etcd cluster takes, in their order.
 #[derive(Default)]
 struct ReleaseRoute {
-    versions: Vec<EtcdVersion>,
+    versions: Vec<ReleaseVersion>,
     notes: Vec<String>,
 }
 
@@ -173,7 +173,7 @@ struct ReleaseRoute {
 pub(crate) struct EtcdUpgradeFindings {
     upgrade: Arc<EtcdUpgrade>,
     /// The release that all members have in the end.
-    pub(crate) goal: EtcdVersion,
+    pub(crate) goal: ReleaseVersion,
     /// Of the main etcd, and of the one for events. None: members go back.
     routes: Option<(ReleaseRoute, ReleaseRoute)>,
 }
@@ -230,7 +230,7 @@ impl EtcdUpgradeFindings {
 pub(crate) async fn observe_newest(
     cx: &RunContext,
     options: &EtcdUpgradeOptions,
-    reached: Option<EtcdVersion>,
+    reached: Option<ReleaseVersion>,
 ) -> Result<Option<EtcdUpgradeFindings>, StepFailure> {
     let releases = collect_facts::releases(options).await?;
     if releases.keys().all(|version| Some(*version) <= reached) {

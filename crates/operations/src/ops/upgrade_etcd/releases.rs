@@ -1,7 +1,7 @@
 //! Which releases a cluster goes through. Pure.
 
 use crate::engine::StepFailure;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 
 /// etcd goes one minor version at a time, and leaves each only from this patch version on. Before 3.5.32 the stored member list
 /// may be wrong (<https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/>, <https://etcd.io/docs/v3.7/upgrades/upgrade_3_7/>).
@@ -10,14 +10,14 @@ pub(crate) const LEAVES: [(u32, u32); 3] = [(4, 0), (5, 32), (6, 11)];
 /// From the oldest member's version to `to` (`3.6` or `3.6.17`), by the newest of each minor version that there is.
 /// The command's options for releases begin with `prefix`.
 pub(super) fn route(
-    from: EtcdVersion,
+    from: ReleaseVersion,
     to: &str,
-    there: &[EtcdVersion],
+    there: &[ReleaseVersion],
     prefix: &str,
-) -> Result<Vec<EtcdVersion>, StepFailure> {
-    let exact = EtcdVersion::parse(to);
+) -> Result<Vec<ReleaseVersion>, StepFailure> {
+    let exact = ReleaseVersion::parse(to);
     let goal = exact
-        .or_else(|| EtcdVersion::parse(&format!("{to}.0")))
+        .or_else(|| ReleaseVersion::parse(&format!("{to}.0")))
         .filter(|goal| goal.major == from.major)
         .ok_or_else(|| {
             StepFailure::new(format!(
@@ -41,7 +41,7 @@ pub(super) fn route(
                 )));
             }
         };
-        let least = EtcdVersion {
+        let least = ReleaseVersion {
             minor,
             patch,
             ..from
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn no_release_is_skipped_that_etcd_asks_for() {
         let parse =
-            |text: &str| -> Vec<_> { text.split(' ').filter_map(EtcdVersion::parse).collect() };
+            |text: &str| -> Vec<_> { text.split(' ').filter_map(ReleaseVersion::parse).collect() };
         let all = "3.5.37 3.6.5 3.6.17 3.7.4";
         for (from, to, there, way) in [
             ("3.5.16", "3.7", all, Some("3.5.37 3.6.17 3.7.4")),

@@ -5,8 +5,8 @@ use crate::test_cluster::{TestCluster, assert_plan};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, ComponentSupervisor, MachineModel};
 
-fn version(text: &str) -> EtcdVersion {
-    EtcdVersion::parse(text).expect("a version")
+fn version(text: &str) -> ReleaseVersion {
+    ReleaseVersion::parse(text).expect("a version")
 }
 
 /// On `nodeID`, with etcd 3.5.21.

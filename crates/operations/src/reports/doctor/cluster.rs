@@ -17,7 +17,7 @@ use crate::reports::cluster_status::{
 use crate::tools::backup::schedule::JobOverview;
 use crate::wording::count_of;
 use jiff::Timestamp;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{MemberHealth, ObservedMember};
 use kopsrun_language::inventory::HostName;
 
@@ -243,7 +243,7 @@ fn nodes_of(
     certificates: &CertificateListing,
 ) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    let server = EtcdVersion::parse(&kubernetes.version);
+    let server = ReleaseVersion::parse(&kubernetes.version);
     let hosts = site.inventory.hosts();
     for node in &kubernetes.nodes {
         // Other verbs want the name that the inventory has for it.
@@ -282,7 +282,7 @@ fn nodes_of(
                 )),
             );
         }
-        let kubelet = EtcdVersion::parse(&node.version);
+        let kubelet = ReleaseVersion::parse(&node.version);
         if let (Some(kubelet), Some(server)) = (kubelet, server)
             && !is_supported_skew(kubelet, server)
         {

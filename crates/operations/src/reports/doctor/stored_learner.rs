@@ -5,8 +5,8 @@ use super::{CLUSTER, DoctorFinding, FindingState};
 use crate::engine::cluster_site::ClusterSite;
 use crate::steps::members;
 use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 
 /// Searched on the host: the database may be too large to bring. These versions never store a promotion, so a free page says the same.
 pub(super) async fn check(
@@ -16,7 +16,7 @@ pub(super) async fn check(
 ) -> Option<DoctorFinding> {
     let is_affected = |host: &str| {
         let version =
-            EtcdVersion::parse(&members::of_host(site, view, host)?.status.as_ref()?.version)?;
+            ReleaseVersion::parse(&members::of_host(site, view, host)?.status.as_ref()?.version)?;
         Some(version.minor == 5 && (1..20).contains(&version.patch))
     };
     let remote = site

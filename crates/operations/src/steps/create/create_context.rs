@@ -12,8 +12,8 @@ use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::url_host;
 use crate::steps::labels_taints::NodeMarks;
 use futures::future::{join_all, try_join_all};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, PORT};
 use serde_json::json;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) struct CreateContext {
     pub(super) spec: ClusterSpec,
     /// For anything that has to start: its image may be pulled first.
     pub(super) patience: Duration,
-    pub(super) version: EtcdVersion,
+    pub(super) version: ReleaseVersion,
     pub(super) mark: CreationMark,
     pub(super) documents: KubeadmDocuments,
     pub(super) seed_files: Vec<SeedFile>,

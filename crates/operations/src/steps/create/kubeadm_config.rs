@@ -2,7 +2,7 @@
 
 use super::ClusterSeed;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::NodeTaint;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use serde_json::{Value as Json, json};
@@ -42,7 +42,7 @@ pub(crate) fn merge_over(base: &mut Json, more: &Json) {
 }
 
 impl KubeadmDocuments {
-    pub(super) fn new(spec: &ClusterSpec, version: EtcdVersion, seed: &ClusterSeed) -> Self {
+    pub(super) fn new(spec: &ClusterSpec, version: ReleaseVersion, seed: &ClusterSeed) -> Self {
         let build = |of_seed: &Option<Json>, own: Json, overrides: &Json| {
             let mut document = of_seed.clone().filter(Json::is_object).unwrap_or(own);
             merge_over(&mut document, overrides);
@@ -156,7 +156,7 @@ mod tests {
         let spec = ClusterSpec::from_variables(variables).expect("a spec");
         KubeadmDocuments::new(
             &spec,
-            EtcdVersion::parse("1.35.1").expect("a version"),
+            ReleaseVersion::parse("1.35.1").expect("a version"),
             seed,
         )
     }

@@ -14,7 +14,7 @@ use crate::facts::{api_route, node};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion, HostBundle};
 use crate::wording::count_of;
 use futures::future::try_join_all;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(crate) struct MachinePreparation {
     pub(super) cx: RunContext,
     pub(super) spec: ClusterSpec,
     pub(super) hosts: Vec<String>,
-    pub(super) version: EtcdVersion,
+    pub(super) version: ReleaseVersion,
     /// Workers get the local load balancer.
     pub(super) has_balancers: bool,
     /// Of the cluster that is being made: its machines may be prepared again with corrected settings.
@@ -46,7 +46,7 @@ pub(crate) async fn prepare_machines(
     cx: &RunContext,
     spec: &ClusterSpec,
     hosts: &[String],
-    version: EtcdVersion,
+    version: ReleaseVersion,
 ) -> Result<Arc<MachinePreparation>, StepFailure> {
     // The inventory of a cluster that another tool made may name no endpoint, though the cluster has one.
     let kube = node::open(&cx.site).await?;

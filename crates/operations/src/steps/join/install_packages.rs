@@ -4,7 +4,7 @@ use super::choose_template::has_packages;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::spec::ClusterSpec;
 use crate::steps::create::{self, prepare::MachinePreparation};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use std::sync::Arc;
 
 /// `version`: of the template node, whose binaries then match the packages.
@@ -21,7 +21,7 @@ pub(super) async fn observe(
     if hosts.is_empty() {
         return Ok(None);
     }
-    let version = EtcdVersion::parse(version)
+    let version = ReleaseVersion::parse(version)
         .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
     create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version)
         .await

@@ -10,9 +10,8 @@ use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_backup::manifest::{SetGap, SnapshotManifest};
 use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification, UnpackDirectory};
-use kopsrun_cluster::etcd::temporary_etcd::{
-    EtcdVersion, TemporaryEtcdError, TemporaryEtcdHost, TrialResult,
-};
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcdError, TemporaryEtcdHost, TrialResult};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::path::PathBuf;
 use std::time::Instant;
@@ -27,7 +26,7 @@ pub struct DrillPrograms {
     pub configured: Option<PathBuf>,
     pub path: Vec<PathBuf>,
     /// Of a node's programs, only this version.
-    pub release: Option<EtcdVersion>,
+    pub release: Option<ReleaseVersion>,
 }
 
 /// How much a drill checks.
@@ -88,7 +87,7 @@ pub async fn verify_set(
             "can't check that the set belongs to this cluster: the cluster is unreachable and unknown to this controller".to_owned(),
         ),
     }
-    let of = EtcdVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
+    let of = ReleaseVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
         StepFailure::new(format!(
             "the backup set has an invalid etcd version: '{}'",
             snapshot_manifest.etcd_version
@@ -210,7 +209,7 @@ async fn serve(
 async fn compare(
     etcd: &mut TrialResult,
     snapshot_manifest: &SnapshotManifest,
-    version: EtcdVersion,
+    version: ReleaseVersion,
 ) -> Result<bool, StepFailure> {
     let asked = |error: TemporaryEtcdError| StepFailure::new(error.to_string());
     let (revision, keys) = etcd.count().await.map_err(asked)?;
@@ -228,7 +227,7 @@ async fn compare(
             snapshot_manifest.summary.revision
         )));
     }
-    let same_minor = EtcdVersion::parse(&snapshot_manifest.etcd_version)
+    let same_minor = ReleaseVersion::parse(&snapshot_manifest.etcd_version)
         .is_some_and(|v| v.minor == version.minor);
     let Some(then) = snapshot_manifest.hash_kv.filter(|_| same_minor) else {
         return Ok(false);

@@ -4,17 +4,16 @@ use super::drill::{DrillPrograms, note};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::status;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::{
-    EtcdBinaries, EtcdVersion, NodeEtcd, TemporaryEtcdHost,
-};
+use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, NodeEtcd, TemporaryEtcdHost};
 use kopsrun_journal::{EventSink, MessageLevel};
 
 /// Where an etcd can be started that fits data of this version: of its own minor version, else of the next one. The configured
 /// directory comes first, then PATH, then the nodes, each with its own programs; or just `node`, where the data are already.
 pub(crate) async fn place(
     site: &ClusterSite,
-    of: EtcdVersion,
+    of: ReleaseVersion,
     wanted: &DrillPrograms,
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
@@ -25,7 +24,7 @@ pub(crate) async fn place(
             found.push(programs);
         }
     }
-    let exact = |version: EtcdVersion| (version.major, version.minor) == (of.major, of.minor);
+    let exact = |version: ReleaseVersion| (version.major, version.minor) == (of.major, of.minor);
     if let Some(programs) = found.iter().find(|p| exact(p.version)) {
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
@@ -64,7 +63,7 @@ pub(crate) async fn place(
 /// The first node that has an etcd for such data.
 pub(super) async fn on_node(
     site: &ClusterSite,
-    (of, release): (EtcdVersion, Option<EtcdVersion>),
+    (of, release): (ReleaseVersion, Option<ReleaseVersion>),
     image: Option<&str>,
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,

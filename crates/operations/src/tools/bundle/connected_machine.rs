@@ -5,7 +5,7 @@ use super::image_store::LOCAL_FLAG;
 use super::platform::MachinePlatform;
 use crate::engine::StepFailure;
 use crate::facts::copy_binary::{self, SHA256};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::FileName;
 use serde_json::Value as Json;
@@ -63,18 +63,18 @@ impl ConnectedMachine {
         Ok(printed.lines().map(str::to_owned).collect())
     }
 
-    pub(super) async fn list_versions(&self) -> Result<Vec<EtcdVersion>, StepFailure> {
+    pub(super) async fn list_versions(&self) -> Result<Vec<ReleaseVersion>, StepFailure> {
         let lines = self.call("list_versions").await?;
         Ok(lines
             .iter()
-            .filter_map(|line| EtcdVersion::parse(line))
+            .filter_map(|line| ReleaseVersion::parse(line))
             .collect())
     }
 
     /// The names of the files in `packages/`.
     pub(super) async fn download_packages(
         &self,
-        version: EtcdVersion,
+        version: ReleaseVersion,
         others: &[String],
     ) -> Result<Vec<FileName>, StepFailure> {
         let others: Vec<String> = others.iter().map(|name| quote(name)).collect();

@@ -6,7 +6,7 @@ use super::platform::BundleFormat;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::yaml;
 use serde_json::{Value as Json, json};
 use std::path::Path;
@@ -85,8 +85,8 @@ impl WantedContent {
 
     pub(super) fn choose_version(
         &self,
-        offered: &[EtcdVersion],
-    ) -> Result<EtcdVersion, StepFailure> {
+        offered: &[ReleaseVersion],
+    ) -> Result<ReleaseVersion, StepFailure> {
         newest_matching(&self.version, offered).ok_or_else(|| {
             let wanted: Vec<String> = self.version.iter().map(u32::to_string).collect();
             let why = StepFailure::new(format!("no package source offers kubeadm {}", wanted.join(".")));
@@ -104,7 +104,7 @@ impl WantedContent {
     }
 
     /// Only the settings that choose images: the connected machine needs to know no more of the cluster.
-    pub(super) fn kubeadm_configuration(&self, version: EtcdVersion) -> Json {
+    pub(super) fn kubeadm_configuration(&self, version: ReleaseVersion) -> Json {
         let own = &self.spec.cluster_overrides;
         let image_of = |part: &Json| json!({ "imageRepository": part["imageRepository"], "imageTag": part["imageTag"] });
         json!({
@@ -146,8 +146,8 @@ fn parse_version(text: &str) -> Result<Vec<u32>, StepFailure> {
         .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.35 or v1.35.1")))
 }
 
-fn newest_matching(wanted: &[u32], offered: &[EtcdVersion]) -> Option<EtcdVersion> {
-    let is_match = |one: &EtcdVersion| [one.major, one.minor, one.patch].starts_with(wanted);
+fn newest_matching(wanted: &[u32], offered: &[ReleaseVersion]) -> Option<ReleaseVersion> {
+    let is_match = |one: &ReleaseVersion| [one.major, one.minor, one.patch].starts_with(wanted);
     offered.iter().copied().filter(is_match).max()
 }
 
@@ -174,11 +174,14 @@ mod tests {
     #[test]
     fn a_minor_version_means_its_newest_patch_release() {
         let offered = ["1.3.1", "1.35.9", "1.35.11", "1.35.1", "1.36.0"];
-        let offered: Vec<_> = offered.into_iter().filter_map(EtcdVersion::parse).collect();
+        let offered: Vec<_> = offered
+            .into_iter()
+            .filter_map(ReleaseVersion::parse)
+            .collect();
         let choose = |text| newest_matching(&parse_version(text).expect(text), &offered);
-        assert_eq!(choose("v1.35"), EtcdVersion::parse("1.35.11"));
-        assert_eq!(choose("1.35.1"), EtcdVersion::parse("1.35.1"));
-        assert_eq!(choose("1.3"), EtcdVersion::parse("1.3.1"));
+        assert_eq!(choose("v1.35"), ReleaseVersion::parse("1.35.11"));
+        assert_eq!(choose("1.35.1"), ReleaseVersion::parse("1.35.1"));
+        assert_eq!(choose("1.3"), ReleaseVersion::parse("1.3.1"));
         assert_eq!(choose("1.35.2"), None);
         for text in ["1", "1.35.", "1.35.1-1", "latest"] {
             assert!(parse_version(text).is_err(), "{text}");

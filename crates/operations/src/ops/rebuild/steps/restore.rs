@@ -7,8 +7,8 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::host::list_matching;
 use crate::ops::restore_etcd::raised_revision;
 use crate::steps::create;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::programs::find_programs_script;
 use serde_json::json;
 
@@ -86,7 +86,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         .await?;
     let revision = snapshot.summary.revision;
     let bump = raised_revision(revision, jiff::Timestamp::now().as_second()) - revision;
-    let version = EtcdVersion::parse(&snapshot.etcd_version).unwrap_or_default();
+    let version = ReleaseVersion::parse(&snapshot.etcd_version).unwrap_or_default();
     // The machine was empty, and no kubelet has run there: it has only the images that this rebuild has brought.
     let images = remote
         .command(&["ctr", "-n", "k8s.io", "images", "list", "-q"])

@@ -7,7 +7,7 @@ use crate::facts::etcd::member_host::RestoreHost;
 use crate::ops::upgrade_etcd::v2_data::{self, V2Data};
 use crate::ops::upgrade_etcd::{UpgradedMember, stored_members};
 use crate::tools::backup::{self, drill};
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_journal::EventSink;
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,8 +91,8 @@ async fn check_stored(
             "in the database of {host}, {differences}: restart etcd on that host"
         )));
     }
-    let is_agreed =
-        EtcdVersion::parse(&stored.version).is_some_and(|agreed| of.version.can_start_from(agreed));
+    let is_agreed = ReleaseVersion::parse(&stored.version)
+        .is_some_and(|agreed| of.version.can_start_from(agreed));
     Ok(is_agreed
         .then_some(())
         .ok_or_else(|| format!("the cluster version is still {} on {host}", stored.version)))

@@ -13,8 +13,8 @@ use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// What a step works with.
 struct ReleaseStep {
     etcd_upgrade: Arc<EtcdUpgrade>,
-    version: EtcdVersion,
+    version: ReleaseVersion,
     /// A place among the members, for steps that are about one.
     member: usize,
     /// Why the upgrade of that member failed in this run.
@@ -34,7 +34,7 @@ struct ReleaseStep {
 }
 
 impl ReleaseStep {
-    fn new(etcd_upgrade: &Arc<EtcdUpgrade>, version: EtcdVersion, member: usize) -> Arc<Self> {
+    fn new(etcd_upgrade: &Arc<EtcdUpgrade>, version: ReleaseVersion, member: usize) -> Arc<Self> {
         Arc::new(Self {
             etcd_upgrade: Arc::clone(etcd_upgrade),
             version,
@@ -56,7 +56,7 @@ impl ReleaseStep {
     }
 
     /// The version of its member now; none unless that is healthy.
-    async fn running_version(&self) -> Option<EtcdVersion> {
+    async fn running_version(&self) -> Option<ReleaseVersion> {
         running_version(
             self.etcd_upgrade
                 .etcd
@@ -119,7 +119,10 @@ impl ReleaseStep {
     }
 
     /// Also when the operator stops the run: nobody can tell yet how it goes.
-    async fn wait_for(&self, is_wanted: impl Fn(EtcdVersion) -> bool) -> Result<(), StepFailure> {
+    async fn wait_for(
+        &self,
+        is_wanted: impl Fn(ReleaseVersion) -> bool,
+    ) -> Result<(), StepFailure> {
         let (host, limit) = (&self.member().host, self.etcd_upgrade.limit);
         let look = || async {
             Ok(self
@@ -157,15 +160,16 @@ impl ReleaseStep {
 
 pub(super) fn stage_releases(
     etcd_upgrade: &Arc<EtcdUpgrade>,
-    route: &[EtcdVersion],
+    route: &[ReleaseVersion],
 ) -> Vec<SharedStep> {
-    let stage = |version: &EtcdVersion| stage::step(&ReleaseStep::new(etcd_upgrade, *version, 0));
+    let stage =
+        |version: &ReleaseVersion| stage::step(&ReleaseStep::new(etcd_upgrade, *version, 0));
     route.iter().map(stage).collect()
 }
 
 pub(super) fn upgrade_members(
     etcd_upgrade: &Arc<EtcdUpgrade>,
-    version: EtcdVersion,
+    version: ReleaseVersion,
 ) -> Vec<SharedStep> {
     let with = |member| ReleaseStep::new(etcd_upgrade, version, member);
     let members = || etcd_upgrade.members.iter();
@@ -180,7 +184,7 @@ pub(super) fn upgrade_members(
     steps
 }
 
-pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<SharedStep> {
+pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: ReleaseVersion) -> Vec<SharedStep> {
     let of = ReleaseStep::new(etcd_upgrade, goal, 0);
     let is_kubeadms = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
         && etcd_upgrade
@@ -198,7 +202,7 @@ pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<
 
 pub(super) fn rollback_steps(
     etcd_upgrade: &Arc<EtcdUpgrade>,
-    oldest: EtcdVersion,
+    oldest: ReleaseVersion,
 ) -> Result<Vec<SharedStep>, StepFailure> {
     let newer = etcd_upgrade
         .members

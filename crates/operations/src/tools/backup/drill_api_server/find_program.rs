@@ -2,8 +2,8 @@
 
 use crate::tools::backup::drill::DrillPrograms;
 use futures::future::join_all;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::layout::PROGRAM_DIRECTORIES;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use std::process::Stdio;
@@ -12,13 +12,13 @@ use tokio::process::Command;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ApiServerProgram {
     pub(super) path: String,
-    pub(super) version: EtcdVersion,
+    pub(super) version: ReleaseVersion,
 }
 
 impl ApiServerProgram {
     pub(super) async fn find_on_controller(
         programs: &DrillPrograms,
-        of_set: Option<EtcdVersion>,
+        of_set: Option<ReleaseVersion>,
     ) -> Option<Self> {
         let mut found = Vec::new();
         for directory in programs.configured.iter().chain(&programs.path) {
@@ -26,7 +26,8 @@ impl ApiServerProgram {
             let mut command = Command::new(&path);
             command.arg("--version").env_clear().stdin(Stdio::null());
             if let Ok(output) = command.output().await
-                && let Some(version) = EtcdVersion::parse(&String::from_utf8_lossy(&output.stdout))
+                && let Some(version) =
+                    ReleaseVersion::parse(&String::from_utf8_lossy(&output.stdout))
             {
                 let path = path.to_string_lossy().into_owned();
                 found.push(Self { path, version });
@@ -37,7 +38,7 @@ impl ApiServerProgram {
 
     pub(super) async fn find_on_node(
         remote: &RemoteHost,
-        of_set: Option<EtcdVersion>,
+        of_set: Option<ReleaseVersion>,
     ) -> Option<Self> {
         // The one that a supervisor has, which may be in a container, then those that root has installed.
         let machine = MachineModel::read(remote).await.ok()?;
@@ -47,7 +48,7 @@ impl ApiServerProgram {
         let installed = PROGRAM_DIRECTORIES.map(|directory| format!("{directory}/kube-apiserver"));
         let ask = own.chain(installed).map(async |path| {
             let version = remote.query(&[&path, "--version"]).await.ok()?.output;
-            let version = EtcdVersion::parse(&version)?;
+            let version = ReleaseVersion::parse(&version)?;
             Some(Self { path, version })
         });
         let found = join_all(Vec::from_iter(ask)).await.into_iter().flatten();
@@ -58,9 +59,9 @@ impl ApiServerProgram {
 /// The set's version, else another patch release of it. Where the set names none, the first: that is the one in use.
 fn choose_program(
     found: Vec<ApiServerProgram>,
-    of_set: Option<EtcdVersion>,
+    of_set: Option<ReleaseVersion>,
 ) -> Option<ApiServerProgram> {
-    let minor = |version: EtcdVersion| (version.major, version.minor);
+    let minor = |version: ReleaseVersion| (version.major, version.minor);
     found
         .into_iter()
         .filter(|one| of_set.is_none_or(|version| minor(version) == minor(one.version)))
@@ -76,9 +77,9 @@ mod tests {
         let choose = |of_set: &str| {
             let found = ["1.35.2", "1.34.9", "1.34.3"].map(|version| ApiServerProgram {
                 path: version.to_owned(),
-                version: EtcdVersion::parse(version).expect("a version"),
+                version: ReleaseVersion::parse(version).expect("a version"),
             });
-            choose_program(found.into(), EtcdVersion::parse(of_set)).map(|one| one.path)
+            choose_program(found.into(), ReleaseVersion::parse(of_set)).map(|one| one.path)
         };
         assert_eq!(choose("v1.34.3").as_deref(), Some("1.34.3"));
         assert_eq!(choose("v1.34.1").as_deref(), Some("1.34.9"));

@@ -20,8 +20,9 @@ use find_program::ApiServerProgram;
 use futures::future::join_all;
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{ApiServerReads, BackupSet};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::{EtcdVersion, TemporaryEtcdHost, TrialResult};
+use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcdHost, TrialResult};
 use kopsrun_journal::{EventSink, MessageLevel};
 use kopsrun_safe_types::secret::Secret;
 use std::path::Path;
@@ -127,7 +128,7 @@ impl ApiServerDrill<'_> {
         let Some(program) = self.find_on_node(remote).await else {
             return Ok(None);
         };
-        let of = EtcdVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
+        let of = ReleaseVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
         let Some(node) =
             drill_host::on_node(self.site, (of, None), None, Some(remote), self.sink).await
         else {
@@ -186,10 +187,10 @@ impl ApiServerDrill<'_> {
     }
 
     /// None: the set doesn't say, as an imported snapshot.
-    fn version(&self) -> Option<EtcdVersion> {
+    fn version(&self) -> Option<ReleaseVersion> {
         let text = self.set.manifest.kubernetes_version.as_deref()?;
         // Distributions add to the tag: v1.31.4_vmware.1.
-        EtcdVersion::parse(text.split('_').next()?)
+        ReleaseVersion::parse(text.split('_').next()?)
     }
 
     async fn find_on_node(&self, remote: &RemoteHost) -> Option<ApiServerProgram> {

@@ -1,0 +1,32 @@
+//! The version of a release of Kubernetes, etcd, containerd or Linux.
+
+use std::fmt;
+
+/// A version such as `3.5.16`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReleaseVersion {
+    pub major: u32,
+    pub minor: u32,
+    pub patch: u32,
+}
+
+impl ReleaseVersion {
+    /// From `3.5.16`, `v1.34.3`, or the first line of `etcd --version`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let text = text.lines().next()?.trim();
+        let text = text.rsplit(' ').next()?.trim_start_matches('v');
+        let mut numbers = text.split(['.', '-', '+']).map(str::parse);
+        let mut next = || numbers.next()?.ok();
+        Some(Self {
+            major: next()?,
+            minor: next()?,
+            patch: next()?,
+        })
+    }
+}
+
+impl fmt::Display for ReleaseVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.major, self.minor, self.patch)
+    }
+}
