@@ -1,5 +1,6 @@
 ---
 # kopsrun does the following after it has changed a file that a part of Kubernetes reads: a certificate, a kubeconfig, a flag. One host at a time.
+# After a restore of etcd, it restarts kube-proxy in this way on all hosts at once.
 #
 #   tag restart  restart the parts that are services
 #   kopsrun      end those that are static pods, so that the kubelet starts them again
