@@ -137,7 +137,8 @@ impl RemoteHost {
     ) -> Result<host::ModuleOutcome, LinkError> {
         // Without the arguments, which may hold secrets.
         let span = tracing::debug_span!("call", host = self.name, module = task.module);
-        self.link.run(task, blobs).instrument(span).await
+        // Boxed, because it is at the bottom of every future: rustc limits how deep they may be nested.
+        Box::pin(self.link.run(task, blobs).instrument(span)).await
     }
 
     /// The error for a module that failed.

@@ -97,7 +97,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         } else {
             DrillDepth::ApiServer(&context.cancel)
         };
-        let proven = drill::verify_set(&site, &set, (&wanted, depth), &record).await;
+        let proven = Box::pin(drill::verify_set(&site, &set, (&wanted, depth), &record)).await;
         let proven = match (proven, &full) {
             (Ok(mark), Some(full)) => {
                 let measured = measure_recovery(full, &site, (&set, mark), &record).await;
