@@ -194,12 +194,10 @@ impl UpdateApiServers {
                 continue;
             };
             let reconfigure = Reconfigure {
-                cx: &self.cx,
-                host: &host,
                 restarts: vec![ComponentKind::ApiServer],
                 gate: GateRule::Repair,
                 limit: SERVES,
-                wait: self.cx.wait(),
+                ..Reconfigure::new(&self.cx, &host)
             };
             let change = async {
                 let [mode, owner, group] = &content.rights();

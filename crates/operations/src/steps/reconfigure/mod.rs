@@ -14,6 +14,7 @@ use crate::facts::node::api;
 use crate::steps::supervise;
 use gate::ServingBefore;
 use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use std::time::Duration;
 
@@ -23,13 +24,30 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Reconfigure<'a> {
     pub(crate) cx: &'a RunContext,
     pub(crate) host: &'a str,
-    /// What may stop for a while. The gate follows from it, and what served before must serve again.
+    /// Whether etcd or the API server may stop for a while. The gate follows from it, and what served before must serve again.
     pub(crate) restarts: Vec<ComponentKind>,
     pub(crate) gate: GateRule,
     /// How long each wait after the change may take.
     pub(crate) limit: Duration,
     /// For those waits.
     pub(crate) wait: WaitControl<'a>,
+    /// The host's node, by its name. With it, a kubelet that is restarted must send a heartbeat.
+    pub(crate) node: Option<(&'a KubeClient, &'a str)>,
+}
+
+impl<'a> Reconfigure<'a> {
+    /// For a change that stops neither etcd nor the API server. Ctrl-C ends its waits.
+    pub(crate) fn new(cx: &'a RunContext, host: &'a str) -> Self {
+        Self {
+            cx,
+            host,
+            restarts: Vec::new(),
+            gate: GateRule::KeepServing,
+            limit: supervise::START_LIMIT,
+            wait: cx.wait(),
+            node: None,
+        }
+    }
 }
 
 impl Reconfigure<'_> {
@@ -47,7 +65,31 @@ impl Reconfigure<'_> {
         if !stale.is_empty() {
             self.restart(&stale).await?;
         }
+        if let Some((kube, node)) = self.node
+            && stale.iter().any(|one| one.kind == ComponentKind::Kubelet)
+        {
+            self.wait_for_heartbeat(kube, node).await?;
+        }
         Box::pin(self.wait_until_serving(before)).await
+    }
+
+    /// The old kubelet has ended, so the next one is from the new kubelet.
+    async fn wait_for_heartbeat(&self, kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
+        let before = kube.heartbeat(node).await?;
+        let look = async || {
+            Ok((kube.heartbeat(node).await? != before)
+                .then_some(())
+                .ok_or(String::new()))
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "the kubelet on {node} sends no heartbeat {} s after its restart",
+                self.limit.as_secs()
+            ))
+            .hint("check the log on the node: journalctl -u kubelet")
+        };
+        let what = format!("a heartbeat of {node}");
+        (self.wait.until(&what, (PAUSE, self.limit), look, late)).await
     }
 
     /// Returns when the old processes have ended: until then they would answer that all is well.

@@ -13,7 +13,7 @@ use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::node;
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::steps::probe_pod::PodProbe;
-use crate::steps::reconfigure::{GateRule, Reconfigure};
+use crate::steps::reconfigure::Reconfigure;
 use crate::steps::{drain, maintenance_cordon, readiness};
 use futures::future::LocalBoxFuture;
 use kopsrun_cluster::kube::{KubeClient, Node};
@@ -138,12 +138,10 @@ impl RollingContext {
             target.plane.then_some(ComponentKind::ApiServer),
         ];
         Reconfigure {
-            cx: &self.cx,
-            host: &target.host,
             restarts: restarts.into_iter().flatten().collect(),
-            gate: GateRule::KeepServing,
             limit: self.options.ready_timeout.0,
             wait: self.cx.wait().uninterruptible(),
+            ..Reconfigure::new(&self.cx, &target.host)
         }
     }
 

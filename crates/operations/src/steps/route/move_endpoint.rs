@@ -13,7 +13,7 @@ use crate::facts::api_route::{
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self};
 use crate::facts::urls::url_host;
-use crate::steps::reconfigure::{GateRule, Reconfigure};
+use crate::steps::reconfigure::Reconfigure;
 use kopsrun_cluster::kube::{ConfigMap, KubeClient};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use serde_json::json;
@@ -27,8 +27,8 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
 ];
 /// On kube-proxy's ConfigMap from its change until its pods were restarted.
 const RESTART_DUE: &str = "kopsrun.io/restart-due";
-/// Pause and limit for a restarted kubelet to renew its lease.
-const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
+/// How long a restarted kubelet may take to renew its lease.
+const RESTART_LIMIT: Duration = Duration::from_secs(120);
 
 /// A kubeconfig that only a configuration file names is known by its usual name, such as `scheduler.conf`.
 fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
@@ -99,42 +99,13 @@ impl EndpointMove {
             ))
             .hint("open that port for the node in the firewall"));
         }
-        // None of the readers is etcd or an API server, so there is nothing to wait for at the gate.
         let reconfigure = Reconfigure {
-            cx: &self.cx,
-            host: &remote.name,
-            restarts: Vec::new(),
-            gate: GateRule::Repair,
-            limit: HEARTBEAT.1,
-            wait: self.cx.wait(),
+            limit: RESTART_LIMIT,
+            node: node.map(|node| (&self.kube, node)),
+            ..Reconfigure::new(&self.cx, &remote.name)
         };
-        let mut has_kubelet = false;
-        let change = async {
-            let readers = self.rewrite_kubeconfigs(route).await?;
-            has_kubelet = readers.iter().any(|one| one.kind == ComponentKind::Kubelet);
-            Ok(readers)
-        };
-        reconfigure.run(change).await?;
-        remote.remove(CHANGED_KUBECONFIGS).await?;
-        if let Some(node) = node.filter(|_| has_kubelet) {
-            let before = self.kube.heartbeat(node).await?;
-            let look = async || {
-                Ok((self.kube.heartbeat(node).await? != before)
-                    .then_some(())
-                    .ok_or(String::new()))
-            };
-            let late = |_| {
-                StepFailure::new(format!(
-                    "the kubelet on {node} sends no heartbeat after the switch to the API server at {new}"
-                ))
-                .hint("check the log on the node: journalctl -u kubelet")
-            };
-            self.cx
-                .wait()
-                .until(&format!("a heartbeat of {node}"), HEARTBEAT, look, late)
-                .await?;
-        }
-        Ok(())
+        reconfigure.run(self.rewrite_kubeconfigs(route)).await?;
+        Ok(remote.remove(CHANGED_KUBECONFIGS).await?)
     }
 
     /// Returns the components that read a file which this run or an earlier one has changed.

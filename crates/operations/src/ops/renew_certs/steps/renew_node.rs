@@ -8,8 +8,8 @@ use crate::ops::renew_certs::collect_facts::{certificate, replace_certificate};
 use crate::ops::renew_certs::facts::CertificateLocation;
 use crate::ops::renew_certs::processes;
 use crate::ops::renew_certs::renew_context::RenewContext;
+use crate::steps::credentials;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
-use crate::steps::{credentials, supervise};
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_cluster::RemoteHost;
@@ -64,12 +64,9 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
         restarts = processes::list_readers(&read_machine(remote).await?, &paths);
     }
     let reconfigure = Reconfigure {
-        cx: &renewal.cx,
-        host,
         restarts,
         gate: GateRule::Repair,
-        limit: supervise::START_LIMIT,
-        wait: renewal.cx.wait(),
+        ..Reconfigure::new(&renewal.cx, host)
     };
     let change = async {
         for (place, new) in &new {

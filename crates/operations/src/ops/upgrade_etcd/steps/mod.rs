@@ -71,12 +71,10 @@ impl ReleaseStep {
     fn reconfigure(&self) -> Reconfigure<'_> {
         let (cx, member) = (&self.etcd_upgrade.cx, self.member());
         Reconfigure {
-            cx,
-            host: &member.host.remote.name,
             restarts: vec![ComponentKind::Etcd],
             gate: GateRule::AllMembersHealthy(member.id),
             limit: self.etcd_upgrade.limit,
-            wait: cx.wait(),
+            ..Reconfigure::new(cx, &member.host.remote.name)
         }
     }
 
