@@ -26,4 +26,4 @@ mod test_cluster;
 pub mod tools;
 pub mod wording;
 
-pub use ops::request::OperationRequest;
+pub use ops::OperationRequest;

@@ -11,8 +11,80 @@ pub mod recovery;
 pub mod remove_node;
 pub mod renew_certs;
 pub mod replace_node;
-pub(crate) mod request;
+mod request;
 pub mod restore_etcd;
 pub mod start_etcd;
 pub mod upgrade;
 pub mod upgrade_etcd;
+
+use crate::engine::RunContext;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::steps::{members, remove};
+use kopsrun_journal::RunMeta;
+use request::{RequestOptions, parse_options};
+use serde_json::{Value, json};
+
+macro_rules! define_requests {
+    ($($variant:ident($options:ty),)*) => {
+        /// One variant for each operation. Make it with `into()` from the operation's options.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub enum OperationRequest {
+            $($variant(Box<$options>),)*
+        }
+
+        $(impl From<$options> for OperationRequest {
+            fn from(options: $options) -> Self {
+                Self::$variant(Box::new(options))
+            }
+        })*
+
+        impl OperationRequest {
+            /// The name of its runs: the command as it is typed.
+            pub fn command(&self) -> &'static str {
+                match self {
+                    $(Self::$variant(options) => options.name(),)*
+                }
+            }
+
+            fn options_to_json(&self) -> Value {
+                match self {
+                    $(Self::$variant(options) => json!(options),)*
+                }
+            }
+
+            fn parse_record(meta: &RunMeta) -> Option<Self> {
+                None$(.or_else(|| parse_options::<$options>(meta).map(Self::from)))*
+            }
+
+            async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
+                match self {
+                    $(Self::$variant(options) => options.execute(cx).await,)*
+                }
+            }
+
+            /// See [`driver::preview`].
+            pub(crate) async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
+                match self {
+                    $(Self::$variant(options) => options.preview(cx).await,)*
+                }
+            }
+        }
+    };
+}
+
+define_requests! {
+    AddNode(add_node::AddOptions),
+    Apply(apply::ApplyOptions),
+    ChangeMembers(members::MemberChange),
+    Patch(patch::PatchOptions),
+    Rebuild(rebuild::RebuildOptions),
+    Recover(recovery::RecoverOptions),
+    RemoveNode(remove::RemoveOptions),
+    RenewCerts(renew_certs::RenewOptions),
+    ReplaceNode(replace_node::ReplaceOptions),
+    RescueEtcd(recover_etcd::RescueOptions),
+    RestoreEtcd(restore_etcd::RestoreEtcdOptions),
+    StartEtcd(start_etcd::ColdstartOptions),
+    Upgrade(upgrade::UpgradeOptions),
+    UpgradeEtcd(upgrade_etcd::EtcdUpgradeOptions),
+}

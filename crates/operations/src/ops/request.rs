@@ -3,93 +3,15 @@
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, RunContext, RunMode, StepFailure, run_identity};
 use crate::facts::copy_binary;
-use crate::ops::add_node::AddOptions;
-use crate::ops::apply::ApplyOptions;
-use crate::ops::driver;
-use crate::ops::patch::PatchOptions;
-use crate::ops::rebuild::RebuildOptions;
-use crate::ops::recover_etcd::RescueOptions;
 use crate::ops::recovery::{self, RecoverOptions};
-use crate::ops::renew_certs::RenewOptions;
-use crate::ops::replace_node::ReplaceOptions;
-use crate::ops::restore_etcd::RestoreEtcdOptions;
-use crate::ops::start_etcd::ColdstartOptions;
-use crate::ops::upgrade::UpgradeOptions;
-use crate::ops::upgrade_etcd::EtcdUpgradeOptions;
-use crate::steps::members::MemberChange;
-use crate::steps::remove::RemoveOptions;
+use crate::ops::{OperationRequest, driver};
 use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunMeta};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tracing::Instrument;
 
-macro_rules! define_requests {
-    ($($variant:ident($options:ty),)*) => {
-        /// One variant for each operation. Make it with `into()` from the operation's options.
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub enum OperationRequest {
-            $($variant(Box<$options>),)*
-        }
-
-        $(impl From<$options> for OperationRequest {
-            fn from(options: $options) -> Self {
-                Self::$variant(Box::new(options))
-            }
-        })*
-
-        impl OperationRequest {
-            /// The name of its runs: the command as it is typed.
-            pub fn command(&self) -> &'static str {
-                match self {
-                    $(Self::$variant(options) => options.name(),)*
-                }
-            }
-
-            fn options_to_json(&self) -> Value {
-                match self {
-                    $(Self::$variant(options) => json!(options),)*
-                }
-            }
-
-            fn parse_record(meta: &RunMeta) -> Option<Self> {
-                None$(.or_else(|| parse_options::<$options>(meta).map(Self::from)))*
-            }
-
-            async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
-                match self {
-                    $(Self::$variant(options) => options.execute(cx).await,)*
-                }
-            }
-
-            /// See [`driver::preview`].
-            pub(crate) async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
-                match self {
-                    $(Self::$variant(options) => options.preview(cx).await,)*
-                }
-            }
-        }
-    };
-}
-
-define_requests! {
-    AddNode(AddOptions),
-    Apply(ApplyOptions),
-    ChangeMembers(MemberChange),
-    Patch(PatchOptions),
-    Rebuild(RebuildOptions),
-    Recover(RecoverOptions),
-    RemoveNode(RemoveOptions),
-    RenewCerts(RenewOptions),
-    ReplaceNode(ReplaceOptions),
-    RescueEtcd(RescueOptions),
-    RestoreEtcd(RestoreEtcdOptions),
-    StartEtcd(ColdstartOptions),
-    Upgrade(UpgradeOptions),
-    UpgradeEtcd(EtcdUpgradeOptions),
-}
-
 /// The options of a request: an [`Operation`], or `recover`, which has no steps but those of its children.
-trait RequestOptions {
+pub(super) trait RequestOptions {
     const IS_RESUMABLE: bool;
 
     fn name(&self) -> &'static str;
@@ -132,7 +54,7 @@ impl RequestOptions for RecoverOptions {
 }
 
 /// None: the record is that of another operation.
-fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta) -> Option<O> {
+pub(super) fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta) -> Option<O> {
     let fields = meta.options.as_object().cloned().unwrap_or_default();
     let options: O = serde_json::from_value(fields.into()).ok()?;
     (O::IS_RESUMABLE && options.name() == meta.command).then_some(options)
@@ -198,7 +120,10 @@ impl OperationRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::steps::remove::RemoveGoal;
+    use crate::ops::patch::PatchOptions;
+    use crate::ops::start_etcd::ColdstartOptions;
+    use crate::steps::members::MemberChange;
+    use crate::steps::remove::{RemoveGoal, RemoveOptions};
 
     fn record_of(request: &OperationRequest, mode: RunMode) -> RunMeta {
         let mut meta = RunMeta::new(request.command(), &[], Vec::new());
