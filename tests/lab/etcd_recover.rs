@@ -193,3 +193,29 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
     lab.kopsrun(&["recover", "--from", "node2", "--yes"])
         .says(5, &["has quorum: 3 of 3"]);
 }
+
+#[test]
+#[ignore = "make test-full"]
+fn an_old_recovery_never_replaces_newer_data() {
+    let lab = TestLab::with_etcd("overtaken", "35");
+    lab.etcdctl("node1", &["put", "old", "kept"]);
+    for host in NODES {
+        lab.sh(host, "systemctl stop etcd");
+    }
+    lab.kill_after(&["recover", "--from", "node1", "--yes"], "rescue");
+    for host in &NODES[1..] {
+        lab.sh(host, "systemctl start --no-block etcd");
+    }
+    lab.sh("node2", "systemctl start etcd");
+    lab.etcdctl("node2", &["put", "new", "kept"]);
+    lab.sh("node2", "systemctl stop etcd");
+    lose(&lab, "node3");
+    lab.kopsrun(&["resume", "last"])
+        .says(5, &["node2 has newer etcd data"]);
+    // The set of the first try is still there, and all that node1 has.
+    lose(&lab, "node1");
+    lab.succeed(&["recover", "--yes"]);
+    assert_eq!(keys(&lab, "node1"), ["new", "old"]);
+    let status = lab.kopsrun(&["status"]);
+    assert!(!status.text().contains("unfinished"), "{status}");
+}

@@ -16,6 +16,7 @@ use crate::engine::{
 };
 use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreOverrides};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use select_survivor::{LogEnd, read_log_ends};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -118,6 +119,11 @@ pub(super) async fn find_earlier_set(
     let Some(rescued) = find_earlier_rescue(cx)?.filter(wanted) else {
         return Ok(None);
     };
+    // Without `--from`, the data of another member count if they have gone further since.
+    let is_newer = |end: &LogEnd| end.cluster == rescued.cluster && end.index > rescued.index;
+    if options.from.is_none() && read_log_ends(&cx.site).await.values().any(is_newer) {
+        return Ok(None);
+    }
     Ok(select_survivor::is_all(cx, &rescued)
         .await?
         .then_some(rescued.set))

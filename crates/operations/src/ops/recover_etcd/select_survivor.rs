@@ -184,6 +184,32 @@ fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
     }
 }
 
+/// How far the log on a disk goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct LogEnd {
+    #[serde(with = "kopsrun_cluster::etcd::hex_id")]
+    pub(crate) cluster: u64,
+    pub(crate) index: u64,
+}
+
+/// By host, of the etcd hosts that are reachable and have readable data.
+pub(crate) async fn read_log_ends(site: &ClusterSite) -> BTreeMap<String, LogEnd> {
+    let remotes = status::remotes(site).await;
+    let read = remotes.iter().map(async |remote| {
+        let (host, identity) = stored_data::member_with_data(remote).await.ok()??;
+        let end = LogEnd {
+            cluster: identity.cluster,
+            index: position(&host).await.ok()?.index,
+        };
+        Some((remote.name.clone(), end))
+    });
+    futures::future::join_all(read)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
 /// What was rescued before is still all that there is: the data of that host haven't gone further since, as they would in a
 /// cluster that came back by other means.
 pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool, StepFailure> {

@@ -2,14 +2,21 @@
 
 use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess};
 use crate::OperationRequest;
+use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{RunContext, StepFailure};
 use crate::ops::child_run::{self, ChildRun};
+use crate::ops::recover_etcd::select_survivor::{LogEnd, read_log_ends};
 use crate::ops::recover_etcd::{self, RescueOptions};
 use crate::ops::replace_node::ReplaceOptions;
+use crate::ops::restore_etcd::collect_facts::find_earlier_intent;
 use crate::ops::start_etcd::ColdstartOptions;
 use crate::steps::members::MemberChange;
 use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunState};
+use std::collections::BTreeMap;
+
+/// The file of a run that says how far the disks were when it first set out to replace data.
+const LOG_ENDS: &str = "log-ends.json";
 
 /// What this process has finished of a recovery.
 #[derive(Default)]
@@ -82,10 +89,15 @@ impl RecoverOptions {
     ) -> Result<OperationReport, OperationStop> {
         let request = match action.clone() {
             RecoveryAction::FromSurvivor(from) => {
-                return recover_from_survivor(cx, self.rescue_options(from)).await;
+                return self
+                    .recover_from_survivor(cx, self.rescue_options(from))
+                    .await;
             }
             RecoveryAction::Coldstart => ColdstartOptions {}.into(),
-            RecoveryAction::Restore(set) => self.rescue_options(None).restore_options(set).into(),
+            RecoveryAction::Restore(set) => {
+                self.require_no_new_writes(cx, &set).await?;
+                self.rescue_options(None).restore_options(set).into()
+            }
             RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
             RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
             RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),
@@ -95,6 +107,66 @@ impl RecoverOptions {
             }),
         };
         Ok(show_whole(&request, false).run(cx).await?.0)
+    }
+
+    /// The survivor's data become a backup set, and that is restored. The one question covers both.
+    async fn recover_from_survivor(
+        &self,
+        cx: &RunContext,
+        rescue: RescueOptions,
+    ) -> Result<OperationReport, OperationStop> {
+        let earlier = recover_etcd::find_earlier_set(cx, &rescue).await?;
+        let is_new = earlier.is_none();
+        self.require_no_new_writes(cx, earlier.as_deref().unwrap_or_default())
+            .await?;
+        let set = if let Some(set) = earlier {
+            set
+        } else {
+            let (report, id) = show_whole(&rescue.clone().into(), false).run(cx).await?;
+            if report.end != RunEnd::Done || cx.mode.plan_only {
+                return Ok(report);
+            }
+            recover_etcd::read_set_name(cx, &id)?
+        };
+        let restore = rescue.restore_options(set.clone()).into();
+        let (mut report, _) = show_whole(&restore, is_new).run(cx).await?;
+        if is_new && report.end == RunEnd::Refused {
+            // The refusal may name an option that only `restore etcd` has.
+            report = report.hint(format!("the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {set}"));
+            report = child_run::report_failure(cx, report, true);
+        }
+        Ok(report)
+    }
+
+    /// Before data are replaced. `--yes` and `--from` were given for the disks as they were then, so a resumed run refuses if etcd has
+    /// written to them since. `set`: the one to restore; empty if it has yet to be made.
+    async fn require_no_new_writes(&self, cx: &RunContext, set: &str) -> Result<(), OperationStop> {
+        if cx.mode.plan_only {
+            return Ok(());
+        }
+        let mut now = read_log_ends(&cx.site).await;
+        let Some(then) = read_intent::<BTreeMap<String, LogEnd>>(&cx.site, cx.run.id(), LOG_ENDS)?
+        else {
+            return Ok(cx
+                .run
+                .write_file(LOG_ENDS, serde_json::json!(now).to_string().as_bytes())?);
+        };
+        // A restore of this set that was interrupted has written its own data.
+        let begun = find_earlier_intent(cx)?.filter(|begun| begun.set == set);
+        let restored = begun.map(|begun| begun.cluster_id());
+        now.retain(|host, end| Some(end.cluster) != restored && Some(host) != self.from.as_ref());
+        let has_grown = |(host, end): &(&String, &LogEnd)| {
+            then.get(*host)
+                .is_none_or(|before| before.cluster != end.cluster || before.index < end.index)
+        };
+        let Some((host, _)) = now.iter().find(has_grown) else {
+            return Ok(());
+        };
+        let why =
+            format!("this run can't be resumed: {host} has newer etcd data than when it began");
+        Err(StepFailure::new(why)
+            .hint("see what a new recovery would keep: kopsrun recover --plan")
+            .into())
     }
 
     fn rescue_options(&self, from: Option<String>) -> RescueOptions {
@@ -114,32 +186,6 @@ fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
         is_step: false,
         intent: None,
     }
-}
-
-/// The survivor's data become a backup set, and that is restored. The one question covers both.
-async fn recover_from_survivor(
-    cx: &RunContext,
-    rescue: RescueOptions,
-) -> Result<OperationReport, OperationStop> {
-    let earlier = recover_etcd::find_earlier_set(cx, &rescue).await?;
-    let is_new = earlier.is_none();
-    let set = if let Some(set) = earlier {
-        set
-    } else {
-        let (report, id) = show_whole(&rescue.clone().into(), false).run(cx).await?;
-        if report.end != RunEnd::Done || cx.mode.plan_only {
-            return Ok(report);
-        }
-        recover_etcd::read_set_name(cx, &id)?
-    };
-    let restore = rescue.restore_options(set.clone()).into();
-    let (mut report, _) = show_whole(&restore, is_new).run(cx).await?;
-    if is_new && report.end == RunEnd::Refused {
-        // The refusal may name an option that only `restore etcd` has.
-        report = report.hint(format!("the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {set}"));
-        report = child_run::report_failure(cx, report, true);
-    }
-    Ok(report)
 }
 
 /// Before this run was resumed. A rescue alone is only half an action.
