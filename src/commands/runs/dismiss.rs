@@ -25,7 +25,8 @@ pub(super) struct DismissRunArgs {
 
 pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let root = run_record::root(&args.records, context);
-    let (meta, records) = journal::open(&root, &args.id)?;
+    let id = journal::find_outermost(&root, journal::find(&root, &args.id)?);
+    let (meta, records) = journal::open(&root, &id)?;
     let id = &meta.id;
     if let Some(run) = journal::summary(&root, id).filter(|run| !run.is_unfinished()) {
         let why = format!(

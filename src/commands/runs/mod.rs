@@ -125,7 +125,7 @@ fn state_tone(state: RunState) -> LineTone {
 
 fn state(run: &RunSummary) -> &'static str {
     match run.state {
-        RunState::Killed => "killed: resume it",
+        RunState::Killed if run.meta.parent.is_none() => "killed: resume it",
         state => state.name(),
     }
 }

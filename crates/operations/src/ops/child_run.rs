@@ -60,7 +60,7 @@ impl ChildRun<'_> {
     }
 
     fn describe_run(&self, parent: &RunMeta, mode: RunMode) -> RunMeta {
-        let arguments = match self.request {
+        let mut arguments = match self.request {
             OperationRequest::AddNode(options) => options.nodes.clone(),
             OperationRequest::RemoveNode(options) => vec![options.node.clone()],
             OperationRequest::ReplaceNode(options) => vec![options.node.clone()],
@@ -68,6 +68,7 @@ impl ChildRun<'_> {
             OperationRequest::Upgrade(options) => vec![format!("--to={}", options.to)],
             _ => Vec::new(),
         };
+        arguments.extend(mode.plan_only.then(|| "--plan".to_owned()));
         RunMeta {
             parent: Some(parent.id.clone()),
             user: parent.user.clone(),
@@ -90,6 +91,9 @@ pub(super) fn report_failure(
     }
     if has_changed && matches!(report.end, RunEnd::Refused | RunEnd::Unwound) {
         (report.end, report.exit_code) = (RunEnd::Failed, 2);
+        report.message = report
+            .message
+            .map(|text| text.replace("; nothing was changed", ""));
         let hint = "the steps before it stay done; to continue, run the same command again";
         report.next.push(hint.to_owned());
     }

@@ -350,7 +350,8 @@ fn open(run: &RunSummary) -> Option<RunningOperation> {
         RunState::Ended(_) => return None,
     };
     // Nobody has to do anything about a play or a mere plan that was killed.
-    if waits && (run.meta.is_repeated() || run.meta.only_plans()) {
+    // A child run is shown and resumed as its parent.
+    if waits && (run.meta.is_repeated() || run.meta.only_plans()) || run.meta.parent.is_some() {
         return None;
     }
     Some(RunningOperation {
