@@ -41,7 +41,7 @@ use x509_parser::pem::Pem;
 
 /// The verbs, as runs record them.
 pub const REMOVE: &str = "remove-node";
-pub const DRAIN: &str = "node";
+pub const DRAIN: &str = "node drain";
 
 /// What the person asked for. Kept in the run, so that it can be resumed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
