@@ -127,8 +127,13 @@ pub struct RunNote {
 
 /// Tell a run from its record.
 pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
+    // The summary was read first, and the run may have ended since.
+    let mut run = run.clone();
+    if let Some(RunEvent::RunFinished { end, .. }) = records.last().map(|last| &last.event) {
+        run.state = kopsrun_journal::RunState::Ended(*end);
+    }
     let mut details = RunDetails {
-        run: RunRow::from_local_run(run),
+        run: RunRow::from_local_run(&run),
         resumable: run.is_unfinished(),
         exit_code: None,
         message: None,
@@ -368,6 +373,11 @@ mod tests {
         let (run, records) = read_finished_run(meta, lines, RunEnd::Stuck);
         let details = from_events(&run, &records);
         assert!(details.resumable);
+        let just_before = RunSummary {
+            state: kopsrun_journal::RunState::Running,
+            ..run
+        };
+        assert_eq!(from_events(&just_before, &records).run.state, "stuck");
         let plan = details.plan.expect("a plan");
         let states: Vec<&str> = plan.steps.iter().map(|step| step.state).collect();
         assert_eq!(states, ["done", "failed"]);
