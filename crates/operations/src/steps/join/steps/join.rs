@@ -1,6 +1,7 @@
 //! New nodes show that they work, and then take pods.
 
 use super::names;
+use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::node::api;
@@ -46,7 +47,10 @@ pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedSte
 async fn check((node_join, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
     let new_nodes = &node_join.new_nodes[who.clone()];
     for new_node in new_nodes {
-        if node_join.unmet_condition(new_node).await?.is_some() {
+        // A run that was killed just after the kubelet's start leaves a node that is Ready, without a cordon and without a test.
+        if node_join.unmet_condition(new_node).await?.is_some()
+            || new_node.remote.stat(PROVEN).await?.is_some()
+        {
             return Ok(StepCheck::Needed);
         }
     }
