@@ -66,7 +66,10 @@ fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
             "{ran}"
         );
     }
-    id
+    // The child holds the lock, and its parent is the run to resume.
+    let meta = std::fs::read(run.join("meta.json")).expect("a record");
+    let meta: Value = serde_json::from_slice(&meta).expect("JSON");
+    meta["parent"].as_str().expect("a parent").to_owned()
 }
 
 #[test]
