@@ -92,7 +92,8 @@ async fn check_program(host: &RestoreHost) -> Result<Vec<String>, StepFailure> {
             .query(&[program, "--version"])
             .await?
             .output
-            .contains("etcd Version")
+            .lines()
+            .any(|line| line.starts_with("etcd Version"))
     {
         reasons.push(format!("{program} isn't etcd itself"));
     }

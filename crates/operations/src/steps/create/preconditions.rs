@@ -181,7 +181,8 @@ async fn list_problems(
     let interfaces = remote
         .query(&["ip", "-o", "addr", "show", "to", address])
         .await?;
-    if interfaces.is_success && interfaces.output.is_empty() {
+    let is_malformed = address.parse::<IpAddr>().is_err();
+    if (interfaces.is_success || is_malformed) && interfaces.output.is_empty() {
         problems.push(format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster"));
     }
     match &creation.spec.endpoint {
