@@ -119,6 +119,7 @@ impl CliFailure {
                     "message": fault.message,
                     "place": fault.place.as_ref().map(ToString::to_string),
                     "hints": fault.hints,
+                    "commands": crate::operations::hint_commands::find_commands(&fault.hints),
                 })
             })
             .collect();

@@ -36,7 +36,7 @@ pub(crate) struct SafetyArgs {
     after: Option<PathBuf>,
 }
 
-/// How pods are moved; the names are kubectl's.
+/// How pods are moved. Where kubectl has an option, the name is the same.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct DrainFlags {
     /// Also evict pods with emptyDir volumes (their data will be lost)
@@ -45,6 +45,11 @@ pub(crate) struct DrainFlags {
     /// Also evict unmanaged pods (they will not be recreated)
     #[arg(help_heading = "Drain", long)]
     force: bool,
+    /// Also evict pods that can't start again elsewhere (they stay Pending)
+    ///
+    /// An upgrade or a patch then doesn't wait for workloads between nodes.
+    #[arg(help_heading = "Drain", long)]
+    allow_downtime: bool,
     /// Override the termination grace period of each pod
     #[arg(help_heading = "Drain", long = "grace-period", value_name = "SECONDS")]
     grace: Option<u32>,
@@ -79,6 +84,7 @@ impl DrainFlags {
             grace: self.grace,
             timeout: self.drain_timeout,
             selector: self.selector.clone(),
+            allow_downtime: self.allow_downtime,
         }
     }
 }

@@ -69,6 +69,19 @@ pub(crate) fn user(context: &CommandContext) -> String {
     by.map_or_else(|| login(context), str::to_owned)
 }
 
+/// The last event also has the commands of its hints.
+fn encode_record(record: &crate::journal::EventRecord) -> serde_json::Result<String> {
+    match &record.event {
+        crate::journal::RunEvent::RunFinished { next, .. } if !next.is_empty() => {
+            let mut event = serde_json::to_value(record)?;
+            event["commands"] =
+                serde_json::to_value(crate::operations::hint_commands::find_commands(next))?;
+            Ok(event.to_string())
+        }
+        _ => serde_json::to_string(record),
+    }
+}
+
 /// Draws events on standard output: for people, or one JSON object a line.
 pub(crate) fn observer(
     meta: &RunMeta,
@@ -78,7 +91,7 @@ pub(crate) fn observer(
         OutputFormat::Json => {
             let begin = context.line_begin();
             Box::new(move |record| {
-                if let Ok(line) = serde_json::to_string(record) {
+                if let Ok(line) = encode_record(record) {
                     // A reader that went away must not end an operation half-way.
                     let _closed = writeln!(io::stdout().lock(), "{begin}{line}");
                 }

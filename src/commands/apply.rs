@@ -41,6 +41,9 @@ pub(crate) struct ApplyArgs {
     /// Can be repeated.
     #[arg(long, value_name = "NODE", requires = "prune")]
     fenced: Vec<String>,
+    /// Give up local and hostPath volumes that have their data on the removed hosts
+    #[arg(long, requires = "prune")]
+    abandon_volumes: bool,
     /// Refuse if the hosts have no cluster, instead of creating one
     #[arg(long)]
     no_create: bool,
@@ -63,6 +66,7 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
     let mut options = ApplyOptions {
         prune: args.prune.then_some(args.max_prune),
         fenced: args.fenced.clone(),
+        abandon_volumes: args.abandon_volumes,
         no_create: args.no_create,
         is_limited: operation.hosts.limit.is_some(),
         renew_within: args.renew_within,

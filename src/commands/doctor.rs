@@ -19,7 +19,7 @@ const STATE_WIDTH: usize = "warning  ".len();
 
 /// Check hosts and the cluster for problems
 ///
-/// Checks SSH, sudo, clocks, disks, etcd, Kubernetes, certificates and backups. The exit code is 2 if a check is
+/// Checks SSH, sudo, clocks, disks, etcd, Kubernetes, workloads, certificates and backups. The exit code is 2 if a check is
 /// BAD.
 #[derive(Debug, Args)]
 #[command(
@@ -43,8 +43,14 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
         let findings = slow_hosts::with_notice(&site, context, checks).await;
         match context.format {
             OutputFormat::Json => {
-                let document = serde_json::to_value(&findings).map_err(CliFailure::internal)?;
-                context.print_json(&document)?;
+                let each = findings.iter().map(|finding| {
+                    let mut object = serde_json::json!(finding);
+                    object["commands"] = serde_json::json!(
+                        crate::operations::hint_commands::find_commands(&finding.advice)
+                    );
+                    object
+                });
+                context.print_json(&each.collect())?;
             }
             OutputFormat::Text => context.print_report(&draw(&findings, context.verbosity > 0))?,
         }

@@ -15,7 +15,8 @@ Examples:
   kopsrun recover -i inventory.yml --fenced node3  # node3 is confirmed to be powered off
   kopsrun recover -i inventory.yml --from node1  # keep only the data on node1
 
-This command reads the etcd data on every reachable host and chooses the method
+This command first renews certificates that have expired.
+Then it reads the etcd data on every reachable host and chooses the method
 that loses the least data. It starts the members, recovers from a surviving
 member, or restores the newest verified backup. Then empty machines rejoin as
 etcd members and nodes.

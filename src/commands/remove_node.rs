@@ -36,6 +36,9 @@ pub(crate) struct RemoveNode {
     /// Confirm that the unreachable machine is powered off
     #[arg(long)]
     fenced: bool,
+    /// Give up local and hostPath volumes that have their data on the machine
+    #[arg(long)]
+    abandon_volumes: bool,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
@@ -51,6 +54,7 @@ pub(super) fn run(args: &RemoveNode, context: &CommandContext) -> Result<u8, Cli
         goal: RemoveGoal::Remove,
         drain: args.draining.settings(),
         fenced: args.fenced,
+        abandon_volumes: args.abandon_volumes,
         despite_others: args.draining.despite_others,
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),

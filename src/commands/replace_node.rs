@@ -52,6 +52,9 @@ pub(crate) struct ReplaceNode {
     /// Confirm that the unreachable old machine is powered off
     #[arg(long)]
     fenced: bool,
+    /// Give up local and hostPath volumes that have their data on the old machine
+    #[arg(long)]
+    abandon_volumes: bool,
     /// Accept only the host key with this fingerprint (SHA256:…)
     ///
     /// The run is refused if the new machine presents any other key. --plan shows the fingerprint.
@@ -89,6 +92,7 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
         host_key: args.host_key.clone(),
         drain: args.draining.settings(),
         fenced: args.fenced,
+        abandon_volumes: args.abandon_volumes,
         despite_others: args.draining.despite_others,
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),

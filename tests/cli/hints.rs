@@ -31,6 +31,9 @@ const OPERATIONS: &[(&str, &str)] = &[
 const MUTUAL: &[(&str, &str)] = &[
     // `add-node` names it after a rollback; `remove-node` asks for another node than its own.
     ("add-node", "remove-node"),
+    // The folder of these two names `doctor` only after `etcd add` has succeeded.
+    ("doctor", "etcd reclaim"),
+    ("doctor", "etcd remove"),
     // `etcd upgrade` names `doctor` when etcd is unhealthy, and for that `doctor` advises no upgrade.
     ("doctor", "etcd upgrade"),
     // `recover` names `doctor` only when etcd has quorum and nothing is left that it can do.

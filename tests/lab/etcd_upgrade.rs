@@ -95,6 +95,31 @@ fn members_that_were_replaced_on_3_5_16_reach_3_7() {
         format!("ETCD_FEATURE_GATES=InitialCorruptCheck={}", every_step())
     );
     lab.has_nothing_to_do(&upgrade, &["verify"]);
+    an_old_set_is_restored_with_its_release(&lab, &a);
+}
+
+fn an_old_set_is_restored_with_its_release(lab: &TestLab, programs: &str) {
+    let list = lab.succeed(&["backup", "list"]).stdout;
+    let set = list
+        .lines()
+        .find_map(|line| line.strip_prefix("OTHER ETCD: ")?.split(' ').next());
+    let restore = ["restore", "etcd", set.expect(&list), "--yes"];
+    lab.kopsrun(&restore).says(
+        5,
+        &[
+            "can't start from data written by etcd 3.5",
+            "--programs DIR",
+        ],
+    );
+    let restore = [&restore[..], &[programs]].concat();
+    lab.kopsrun(&restore)
+        .says(5, &["to go back to the backup anyway"]);
+    for host in NODES {
+        lab.sh(host, "systemctl stop etcd");
+    }
+    lab.succeed(&restore);
+    all_run(lab, "3.5");
+    ClusterCheck::of_etcd(lab, &NODES).assert_healthy("a restore with the old release");
 }
 
 #[test]

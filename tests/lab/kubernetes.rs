@@ -173,6 +173,12 @@ fn a_drain_goes_on_without_the_api_server_that_it_began_with(cluster: &KubeClust
         "it was quicker"
     );
     lab.sh(&through, "systemctl stop kube-apiserver");
+    // Its kubelet knows no other API server. A node that falls silent during the drain would make the cluster worse than before.
+    cluster.until("its node is silent", || {
+        lab.kopsrun(&["status"])
+            .text()
+            .contains("5 of 6 nodes ready")
+    });
     let ran = lab.kopsrun(&drain);
     lab.sh(&through, "systemctl start kube-apiserver");
     ran.says(0, &["node4 is drained"]);

@@ -229,7 +229,7 @@ fn worker_at_a_new_address_waits_until_the_old_machine_is_fenced() {
 
     move_to("10.99.0.15");
     lab.kopsrun(&fenced)
-        .says(5, &["10.99.0.15 is the address of the node node5"]);
+        .says(5, &["leads to the machine of the node node5"]);
 
     move_to("10.99.0.16");
     lab.sh("node6", "hostname node4");

@@ -59,6 +59,7 @@ mod tutorial;
 mod upgrade;
 mod upgrade_far;
 mod verbs;
+mod workloads;
 
 #[path = "../cli/stores/bucket.rs"]
 #[allow(dead_code, reason = "others use more of it")]

@@ -22,6 +22,9 @@ pub struct KnownCluster {
     pub earlier: BTreeSet<String>,
     pub revision: i64,
     pub raft_index: u64,
+    /// Empty: not known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub etcd_version: String,
 }
 
 impl KnownCluster {

@@ -18,11 +18,14 @@
 
 pub mod engine;
 pub mod facts;
+pub mod hint_commands;
 pub mod ops;
 pub mod reports;
 pub mod steps;
 #[cfg(test)]
 mod test_cluster;
+#[cfg(test)]
+mod test_objects;
 pub mod tools;
 pub mod wording;
 

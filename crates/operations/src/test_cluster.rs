@@ -123,7 +123,7 @@ impl TestCluster {
             kube: self.kube.clone(),
             options: Default::default(),
             change,
-            probe_worked: Arc::default(),
+            progress: Arc::default(),
         })
     }
 

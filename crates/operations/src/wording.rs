@@ -1,4 +1,4 @@
-//! Numbers in messages.
+//! Numbers and lists in messages.
 
 use std::fmt::Display;
 
@@ -7,6 +7,16 @@ pub fn count_of(count: impl Display, noun: &str) -> String {
     match count.to_string().as_str() {
         "1" => format!("1 {noun}"),
         count => format!("{count} {noun}s"),
+    }
+}
+
+/// `a, b, c`, or the first ten `and 7 more`.
+pub fn list_some<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
+    let mut names = names.into_iter();
+    let first = Vec::from_iter(names.by_ref().take(10).map(|name| name.as_ref().to_owned()));
+    match names.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
     }
 }
 

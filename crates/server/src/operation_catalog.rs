@@ -116,6 +116,12 @@ const KNOWN: &[BuiltinOperation] = &[
                 false,
             ),
             (
+                "allow-downtime",
+                "Also evict pods that can't start again elsewhere (they stay Pending)",
+                FieldKind::Flag,
+                false,
+            ),
+            (
                 "force",
                 "Also evict unmanaged pods (they will not be recreated)",
                 FieldKind::Flag,

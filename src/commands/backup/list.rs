@@ -109,7 +109,20 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         let all: Result<Vec<_>, _> = entries.iter().map(document).collect();
         context.print_json(&all?.into())?;
     } else {
-        context.print_report(&draw_list(&entries))?;
+        let mut report = draw_list(&entries);
+        let known = crate::backup::KnownClusters::read(&places.here).unwrap_or_default();
+        for CatalogueEntry { set, .. } in &entries {
+            if let Some((then, now)) =
+                crate::operations::facts::cluster_identity::find_version_gap(set, &known)
+            {
+                let text = format!(
+                    "OTHER ETCD: {} is of etcd {then}, and the cluster has {now}: a restore needs --programs",
+                    set.manifest.set
+                );
+                report.line(LineTone::ATTENTION, &text);
+            }
+        }
+        context.print_report(&report)?;
     }
     drop(entries);
     let damaged = listings

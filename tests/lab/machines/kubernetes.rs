@@ -369,6 +369,12 @@ impl ObjectWriter {
         Self { stopped, writing }
     }
 
+    /// For a cluster that may no longer answer.
+    pub fn abandon(self) {
+        self.stopped.store(true, Ordering::Relaxed);
+        self.writing.join().ok();
+    }
+
     /// How many writes were acknowledged, those of them that are lost, and how many no API server took.
     #[allow(clippy::print_stdout, reason = "a figure for people, never a limit")]
     pub fn result(self, cluster: &KubeCluster) -> (usize, Vec<String>, usize) {

@@ -73,6 +73,30 @@ impl KubeClient {
         self.list_pods(&here.labels(selector)).await
     }
 
+    /// The pods of one namespace.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
+    pub async fn pods_in(&self, namespace: &str) -> Result<Vec<Pod>, KubeError> {
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
+        let all = ListParams::default();
+        Ok(self.call("list pods", || api.list(&all)).await?.items)
+    }
+
+    /// Sends a pod through admission and stores nothing, as `kubectl create --dry-run=server` does.
+    ///
+    /// # Errors
+    /// No API server answers, or admission rejects the pod.
+    pub async fn admit_pod(&self, pod: &Pod) -> Result<(), KubeError> {
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), place(pod).0);
+        let params = kube::api::PostParams {
+            dry_run: true,
+            field_manager: None,
+        };
+        let admitted = self.call("create a pod", || api.create(&params, pod));
+        admitted.await.map(drop)
+    }
+
     async fn list_pods(&self, params: &ListParams) -> Result<Vec<Pod>, KubeError> {
         let api: Api<Pod> = Api::all(self.client.clone());
         let list = self.call("list pods", || api.list(params));

@@ -73,3 +73,32 @@ pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     group.iter().map(ToString::to_string).collect()
 }
+
+/// The end of a hint that leaves hosts out. `selected`: those of the operator's own `--limit`, which the hint must not widen.
+pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[&str]) -> String {
+    const MOST_NAMES: usize = 8;
+    let without = left_out.join(":!");
+    let mut all = planes_and_workers(site).into_iter().chain(etcd_hosts(site));
+    let mut rest = Vec::from_iter(selected.iter().map(String::as_str));
+    rest.retain(|host| !left_out.contains(host));
+    match rest.len() {
+        _ if all.all(|host| selected.contains(&host)) => format!("--limit 'all:!{without}'"),
+        0 => "choose other hosts for --limit".to_owned(),
+        1..=MOST_NAMES => format!("--limit {}", rest.join(",")),
+        _ => format!("add ':!{without}' to the pattern of --limit"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_hint_never_widens_the_limit() {
+        let site = &TestCluster::new().cx.site;
+        let all = Vec::from_iter(site.inventory.hosts().iter().map(ToString::to_string));
+        assert_eq!(advise_limit(site, &all, &["node2"]), "--limit 'all:!node2'");
+        assert_eq!(advise_limit(site, &all[..2], &["node2"]), "--limit node1");
+    }
+}

@@ -5,10 +5,10 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
-use crate::engine::{RunContext, StepFailure, run_identity};
+use crate::engine::{RunContext, StepFailure, overtaken, run_identity};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::EtcdCluster;
-use kopsrun_journal::{EventSink, LockHolder, RunEnd, RunState, RunSummary};
+use kopsrun_journal::{EventSink, LockHolder, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -106,8 +106,7 @@ impl RunContext {
         is_meant: impl Fn(&T) -> bool,
     ) -> Result<Option<(RunSummary, T)>, StepFailure> {
         for run in self.list_tries(commands, Timestamp::UNIX_EPOCH)? {
-            let is_over =
-                run.meta.id != self.run.id() && run.state == RunState::Ended(RunEnd::Done);
+            let is_over = run.meta.id != self.run.id() && overtaken::is_over(&self.site, &run);
             match read_intent(&self.site, &run.meta.id, file) {
                 Ok(Some(intent)) if is_meant(&intent) => {
                     return Ok((!is_over).then_some((run, intent)));
@@ -143,7 +142,7 @@ impl RunContext {
             })?;
             let is_new = store.keys.insert(key);
             let counts = match kopsrun_journal::summary(&self.site.runs, &shared.holder.run) {
-                Some(run) => run.state != RunState::Ended(RunEnd::Done),
+                Some(run) => !overtaken::is_over(&self.site, &run),
                 None if Timestamp::now().duration_since(shared.written) > SHARED_FOR => false,
                 None => {
                     if is_new {

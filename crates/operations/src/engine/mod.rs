@@ -12,6 +12,7 @@ pub(crate) mod intents;
 pub(crate) mod locks;
 mod no_access;
 mod operation;
+pub(crate) mod overtaken;
 mod plan;
 pub mod playbook_path;
 pub mod report;
@@ -24,7 +25,7 @@ pub(crate) mod tagged_playbook;
 mod wait;
 
 pub(crate) use operation::Operation;
-pub(crate) use plan::{OperationPlan, PlanPart};
+pub(crate) use plan::{OperationPlan, PlanEffects, PlanPart};
 pub use run_context::{RunContext, RunMode};
 pub use wait::WaitControl;
 pub(crate) use wait::pause;

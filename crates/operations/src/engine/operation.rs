@@ -17,6 +17,15 @@ pub(crate) trait Operation {
     /// False where it only talks to etcd. Otherwise its plan names the operator's step files, and how each node reaches the API server.
     const CHANGES_HOSTS: bool = true;
 
+    /// False where Kubernetes is down when it begins, or where child runs do the work. Otherwise the driver compares machines with their
+    /// nodes before the plan, and the cluster afterwards with what it was (`steps::outcome`).
+    const WATCHES_KUBERNETES: bool = true;
+
+    /// The hosts that it may change. None: any of the inventory.
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        None
+    }
+
     /// The name of its runs: the command as it is typed.
     fn command(&self) -> &'static str;
 

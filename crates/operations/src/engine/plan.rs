@@ -29,6 +29,22 @@ pub(crate) struct PlanPart {
     pub(crate) steps: Vec<SharedStep>,
     /// They are written down before the first change.
     pub(crate) intents: Vec<PlanIntent>,
+    pub(crate) effects: PlanEffects,
+}
+
+/// How the cluster differs on purpose when the steps are done. The driver takes everything else that got worse for a failure.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct PlanEffects {
+    /// Nodes that must be gone.
+    pub(crate) removed_nodes: Vec<String>,
+    /// Hosts whose etcd and control plane stop.
+    pub(crate) retired_hosts: Vec<String>,
+    /// Hosts that get an API server, and aren't in the inventory's group yet.
+    pub(crate) new_planes: Vec<String>,
+    /// Workloads whose downtime the operator has agreed to.
+    pub(crate) stranded_workloads: Vec<String>,
+    /// Hints for the last lines.
+    pub(crate) left_to_do: Vec<String>,
 }
 
 impl PlanPart {
@@ -39,6 +55,7 @@ impl PlanPart {
             notes,
             steps,
             intents: Vec::new(),
+            effects: PlanEffects::default(),
         }
     }
 
@@ -71,6 +88,13 @@ impl PlanPart {
         self
     }
 
+    pub(crate) fn with_effects(self, effects: PlanEffects) -> Self {
+        self.followed_by(Self {
+            effects,
+            ..Self::default()
+        })
+    }
+
     /// One more step at its end, if there is one.
     pub(crate) fn ends_with(self, step: Option<SharedStep>) -> Self {
         self.followed_by(Self::from_steps(step))
@@ -88,6 +112,12 @@ impl PlanPart {
         self.planned.extend(other.planned);
         self.steps.extend(other.steps);
         self.intents.extend(other.intents);
+        let (own, more) = (&mut self.effects, other.effects);
+        own.removed_nodes.extend(more.removed_nodes);
+        own.retired_hosts.extend(more.retired_hosts);
+        own.new_planes.extend(more.new_planes);
+        own.stranded_workloads.extend(more.stranded_workloads);
+        own.left_to_do.extend(more.left_to_do);
         self
     }
 }

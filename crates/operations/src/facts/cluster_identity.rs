@@ -15,7 +15,7 @@ use kopsrun_backup::{
 };
 use kopsrun_cluster::etcd::kube_object;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::{ClusterView, EtcdCluster, RemoteHost};
+use kopsrun_cluster::{ClusterView, EtcdCluster, ReleaseVersion, RemoteHost};
 use kopsrun_journal::{EventSink, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
@@ -64,6 +64,7 @@ pub(crate) async fn note_seen(
         earlier: BTreeSet::new(),
         revision: source.revision,
         raft_index: source.raft_index,
+        etcd_version: source.etcd_version.clone(),
     };
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
         known.note(&site.cluster, now);
@@ -77,6 +78,36 @@ pub(crate) async fn note_seen(
             ),
         );
     }
+}
+
+/// After an upgrade, so that `backup list` can tell which sets no longer fit.
+pub(crate) fn note_etcd_version(site: &ClusterSite, version: ReleaseVersion, sink: &dyn EventSink) {
+    let written = KnownClusters::read(&site.backups).and_then(|mut known| {
+        if let Some(own) = known.0.get_mut(&site.cluster) {
+            own.etcd_version = version.to_string();
+        }
+        known.write(&site.backups)
+    });
+    if let Err(error) = written {
+        sink.warn(
+            None,
+            format!("the new etcd version can't be saved on the controller: {error}"),
+        );
+    }
+}
+
+/// The set's etcd version and that of its cluster as it was seen last, if the second can't start from the first's data.
+pub fn find_version_gap(
+    set: &BackupSet,
+    known: &KnownClusters,
+) -> Option<(ReleaseVersion, ReleaseVersion)> {
+    let then = ReleaseVersion::parse(&set.manifest.snapshot.as_ref()?.etcd_version)?;
+    let own = known
+        .0
+        .values()
+        .filter(|seen| check_same_cluster(set, seen).is_ok());
+    let now = ReleaseVersion::parse(&own.max_by_key(|seen| seen.at)?.etcd_version)?;
+    (!now.can_start_from(then)).then_some((then, now))
 }
 
 /// What is known of the cluster that the inventory means: live where it answers, else as it was seen last.
@@ -109,6 +140,10 @@ pub async fn of_live(
         earlier: BTreeSet::new(),
         revision: status().map(|s| s.revision).max().unwrap_or_default(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
+        etcd_version: status()
+            .map(|s| s.version.clone())
+            .next()
+            .unwrap_or_default(),
     };
     Ok(KnownClusters::read(&site.backups)?.with_history(now))
 }

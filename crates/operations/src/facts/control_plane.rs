@@ -1,13 +1,16 @@
 //! The control plane of one host, whoever runs it: systemd by units of their own, or the kubelet as static pods.
 
-use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups};
 use crate::facts::machine::{read_machine, refuse_obstacles};
+use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_health::api_server;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Where API servers listen unless their flags say otherwise.
@@ -25,12 +28,50 @@ pub(crate) fn list_stopped(machine: &MachineModel) -> Vec<&ComponentState> {
     .collect()
 }
 
+/// The first of them, in a sentence.
+pub(crate) fn find_stopped(machine: &MachineModel) -> Option<String> {
+    Some(format!(
+        "{} is not running",
+        list_stopped(machine).first()?.kind.program()
+    ))
+}
+
 /// Where the API server listens that runs there.
 pub(crate) fn api_address(machine: &MachineModel) -> Option<(String, u16)> {
     let running = machine
         .component(ComponentKind::ApiServer)?
         .running_config()?;
     Some(listen_address(&running))
+}
+
+/// The `--etcd-servers` with which the API server of this machine runs.
+pub(crate) fn etcd_servers_of(machine: &MachineModel) -> BTreeSet<String> {
+    let running = machine
+        .component(ComponentKind::ApiServer)
+        .and_then(ComponentState::running_config);
+    let list = running
+        .as_ref()
+        .and_then(|config| config.flag("etcd-servers"));
+    list.into_iter()
+        .flat_map(|list| list.split(','))
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Those of all API servers that can be read.
+pub(crate) async fn list_etcd_servers(site: &ClusterSite) -> BTreeSet<String> {
+    let hosts = groups::control_plane_hosts(site);
+    let each = hosts.iter().map(async |host| {
+        Some(etcd_servers_of(
+            &read_machine(&site.host(host).await.ok()?).await.ok()?,
+        ))
+    });
+    join_all(each)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
 }
 
 /// The certificate that its API server shows.
@@ -85,8 +126,8 @@ pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String
 
 /// The same for a caller that has read the model.
 pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> Option<String> {
-    if let Some(stopped) = list_stopped(machine).first() {
-        return Some(format!("{} is not running", stopped.kind.program()));
+    if let Some(why) = find_stopped(machine) {
+        return Some(why);
     }
     let (address, port) = api_address(machine)?;
     let status = port_certificate::status(remote, &address, port, api_server::PATH).await;

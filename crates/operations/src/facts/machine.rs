@@ -1,17 +1,37 @@
 //! The model of a machine, with the errors of operations.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups};
 use kopsrun_backup::PATHS;
 use kopsrun_backup::{clean_path, paths_of_flag};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::{ComponentKind, ComponentState, LayoutObstacle, MachineModel};
+use kopsrun_cluster::machine::{
+    ComponentKind, ComponentState, LayoutObstacle, MachineModel, config, layout,
+};
 use std::collections::BTreeSet;
 use std::path::Path;
 
 pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
     let machine = MachineModel::read(remote).await;
     machine.map_err(|error| StepFailure::from_host_io(&remote.name, error))
+}
+
+/// # Errors
+/// A component runs from a unit that a reboot would not start.
+pub(crate) fn check_start_at_boot(host: &str, machine: &MachineModel) -> Result<(), StepFailure> {
+    let running = machine
+        .components
+        .iter()
+        .filter(|one| one.process.is_some());
+    let disabled = running.filter(|one| ComponentKind::ALL.contains(&one.kind) && !one.is_enabled);
+    let units = Vec::from_iter(disabled.filter_map(|one| one.supervisor.unit())).join(" ");
+    if units.is_empty() {
+        return Ok(());
+    }
+    Err(StepFailure::new(format!(
+        "after a reboot, {host} would not start {units}: running, but not enabled"
+    ))
+    .hint(format!("on {host}: systemctl enable {units}")))
 }
 
 /// Before a node is upgraded, removed or copied: the step files would miss a component that they don't know by name.
@@ -64,19 +84,43 @@ pub(crate) fn list_named_files(component: &ComponentState) -> BTreeSet<String> {
         .collect()
 }
 
-/// The same for a whole host. Any host can claim to have a control plane, so only the inventory's are asked.
+/// The kubeconfig of kube-proxy, and that of a kubelet which doesn't have it in the usual place.
+pub(crate) fn find_node_kubeconfig(component: &ComponentState) -> Option<String> {
+    if !matches!(
+        component.kind,
+        ComponentKind::Kubelet | ComponentKind::KubeProxy
+    ) {
+        return None;
+    }
+    let of_file = || {
+        let settings = config::parse_yaml(component.file(component.config_file.as_ref()?)?)?;
+        clean_path(
+            "/",
+            config::text(settings.get("clientConnection")?, "kubeconfig")?,
+        )
+    };
+    let path = component.kubeconfig().or_else(of_file);
+    path.filter(|path| path != layout::KUBELET_KUBECONFIG)
+}
+
+/// Both for a whole host. Any host can claim to have a control plane, so only the inventory's are asked for that.
 pub(crate) async fn read_named_files(
     site: &ClusterSite,
     remote: &RemoteHost,
 ) -> Result<BTreeSet<String>, StepFailure> {
-    if !crate::engine::groups::control_plane_hosts(site).contains(&remote.name) {
+    let has_host = |hosts: Vec<String>| hosts.contains(&remote.name);
+    let is_plane = has_host(groups::control_plane_hosts(site));
+    if !is_plane && !has_host(groups::workers(site)) {
         return Ok(BTreeSet::new());
     }
-    Ok(read_machine(remote)
-        .await?
+    let machine = read_machine(remote).await?;
+    let named = machine
         .components
         .iter()
-        .flat_map(list_named_files)
+        .filter(|_| is_plane)
+        .flat_map(list_named_files);
+    Ok(named
+        .chain(machine.components.iter().filter_map(find_node_kubeconfig))
         .collect())
 }
 

@@ -47,6 +47,10 @@ enum NewNodes {
 impl Operation for AddOptions {
     type Facts = AddFindings;
 
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.nodes.clone())
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }
@@ -137,7 +141,7 @@ impl AddOptions {
     ) -> Result<NewNodes, StepFailure> {
         let nodes = kube.nodes().await?;
         let now = node::find(&cx.site, &nodes, host);
-        let before = state_before_replacement(cx, host, now).await?;
+        let before = state_before_replacement(cx, (host, host), now).await?;
         let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {
             Some(uid) if *uid == before.uid => {
                 is_unconfirmed || node::lacks_node(&cx.site, host).await

@@ -1,11 +1,12 @@
-//! The course that every operation takes: lock, observe, plan, show, ask, run, report.
+//! The course that every operation takes: lock, observe, plan, show, ask, run, report, compare.
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
-    self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, shown_plan,
+    self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, overtaken, shown_plan,
 };
 use crate::facts::api_route;
 use crate::facts::etcd::status;
+use crate::steps::outcome::{self, ClusterWatch};
 use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use tracing::Instrument;
 
@@ -27,20 +28,53 @@ async fn execute_locked<O: Operation>(
     let observe = Box::pin(operation.observe(cx));
     let facts = observe.instrument(tracing::debug_span!("observe")).await?;
     let plan = operation.plan(cx, &facts)?;
+    let watch = Box::pin(begin_watch(operation, cx, &plan)).await?;
     show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
             return Ok(operation.report_plan());
         }
         confirm_plan(cx, &plan).await?;
+    }
+    let mut baseline = None;
+    if let Some(watch) = &watch {
+        baseline =
+            Some(Box::pin(watch.record_baseline(operation.command(), &plan.part.effects)).await?);
+    }
+    if !plan.part.planned.is_empty() {
         cx.write_intents(&plan.part.intents).await?;
     }
     let ended = engine::run(&plan.part.steps, cx, &cx.stop).await?;
-    if ended.is_done() && !cx.mode.plan_only {
+    let is_done = ended.is_done() && !cx.mode.plan_only;
+    let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
+    if let Some((watch, baseline)) = watch.zip(baseline) {
+        report = Box::pin(watch.compare(&baseline, &plan.part.effects, report)).await;
+    }
+    if is_done {
+        report = report.hints(plan.part.effects.left_to_do.clone());
         let reconnect = async || Ok(status::open(&cx.site).await?.0);
         Box::pin(cx.delete_intents(reconnect)).await;
+        overtaken::close_earlier_runs(cx, report.end)?;
     }
-    Box::pin(operation.report(cx, &facts, ended)).await
+    Ok(report)
+}
+
+/// None: nothing will be changed, or no Kubernetes answers that could be watched.
+async fn begin_watch<'a, O: Operation>(
+    operation: &O,
+    cx: &'a RunContext,
+    plan: &OperationPlan,
+) -> Result<Option<ClusterWatch<'a>>, StepFailure> {
+    // A run that was killed after its last step still owes the comparison.
+    let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
+    if !O::WATCHES_KUBERNETES || is_idle {
+        return Ok(None);
+    }
+    let Some(watch) = ClusterWatch::connect(cx).await else {
+        return Ok(None);
+    };
+    watch.check_machines(operation.list_hosts()).await?;
+    Ok(Some(watch))
 }
 
 /// The notes of the plan that the operation would have now, or its refusal. Takes no lock, shows nothing and changes nothing.
@@ -51,6 +85,7 @@ pub(crate) async fn preview<O: Operation>(
     let cx = cx.for_preview();
     let facts = Box::pin(operation.observe(&cx)).await?;
     let plan = operation.plan(&cx, &facts)?;
+    Box::pin(begin_watch(operation, &cx, &plan)).await?;
     if plan.part.planned.is_empty() {
         let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
         if report.end != RunEnd::Done {

@@ -14,6 +14,7 @@ pub mod replace_node;
 mod request;
 pub mod restore_etcd;
 pub mod start_etcd;
+pub mod update_etcd_servers;
 pub mod upgrade;
 pub mod upgrade_etcd;
 
@@ -85,6 +86,7 @@ define_requests! {
     RescueEtcd(recover_etcd::RescueOptions),
     RestoreEtcd(restore_etcd::RestoreEtcdOptions),
     StartEtcd(start_etcd::ColdstartOptions),
+    UpdateEtcdServers(update_etcd_servers::EtcdServersOptions),
     Upgrade(upgrade::UpgradeOptions),
     UpgradeEtcd(upgrade_etcd::EtcdUpgradeOptions),
 }

@@ -12,6 +12,12 @@ use kopsrun_journal::EventSink;
 impl Operation for RemoveOptions {
     type Facts = RemoveFindings;
 
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(Vec::from_iter(
+            (self.goal == RemoveGoal::Remove).then(|| self.node.clone()),
+        ))
+    }
+
     fn command(&self) -> &'static str {
         match self.goal {
             RemoveGoal::Drain => DRAIN,

@@ -1,7 +1,7 @@
 //! What the command line, `resume` and child runs all build: an operation with its options. The daemons start a command line.
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, RunContext, RunMode, StepFailure, run_identity};
+use crate::engine::{Operation, RunContext, RunMode, StepFailure, overtaken, run_identity};
 use crate::facts::copy_binary;
 use crate::ops::recovery::{self, RecoverOptions};
 use crate::ops::{OperationRequest, driver};
@@ -93,6 +93,7 @@ impl OperationRequest {
     /// The record can't be written.
     pub async fn run(&self, cx: &RunContext) -> std::io::Result<OperationReport> {
         let execute = async {
+            overtaken::refuse_closed(&cx.run)?;
             run_identity::record(&cx.site, &cx.run).await?;
             self.execute(cx).await
         };

@@ -13,6 +13,7 @@ pub mod maintenance_cordon;
 pub mod members;
 pub(crate) mod membership;
 pub(crate) mod order;
+pub(crate) mod outcome;
 pub(crate) mod probe_pod;
 pub(crate) mod provisioner;
 pub mod readiness;

@@ -6,7 +6,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::node;
-use crate::steps::{maintenance_cordon, readiness};
+use crate::steps::maintenance_cordon;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
@@ -238,7 +238,7 @@ impl PodProbe<'_> {
             .iter()
             .any(|pod| node_of(pod).is_some_and(|at| at != node));
         if is_elsewhere && !dns.iter().any(pod_is_ready) {
-            let first = readiness::describe_unready_pod(&dns[0]);
+            let first = crate::facts::workloads::describe_unready_pod(&dns[0]);
             return Err(StepFailure::new(format!(
                 "no cluster DNS pod is Ready: {first}"
             )));

@@ -2,7 +2,7 @@
 //! back later than its kubelet.
 
 use crate::engine::{StepFailure, WaitControl};
-use crate::steps::drain::label;
+use crate::facts::workloads::describe_unready_pod;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller, is_ready, kubelet_version, pod_is_ready};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -73,22 +73,6 @@ pub async fn unmet_condition(
     Ok(waits.map(describe_unready_pod))
 }
 
-/// With the kubelet's reason, such as `CrashLoopBackOff` or `ImagePullBackOff`, where it gives one.
-pub(crate) fn describe_unready_pod(pod: &Pod) -> String {
-    let containers = pod.status.iter().flat_map(|status| {
-        let first = status.init_container_statuses.iter().flatten();
-        first.chain(status.container_statuses.iter().flatten())
-    });
-    let mut reasons =
-        containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
-    let reason = reasons.next().map(|reason| format!(" ({reason:.100})"));
-    format!(
-        "the pod {} is not Ready{}",
-        label(pod),
-        reason.unwrap_or_default()
-    )
-}
-
 fn critical(pod: &Pod) -> bool {
     let class = pod
         .spec
@@ -145,6 +129,7 @@ mod tests {
         });
         let pod = serde_json::from_value(serde_json::json!({
             "metadata": { "namespace": "kube-system", "name": "coredns-1" },
+            "spec": { "nodeName": "node4", "containers": [] },
             "status": { "containerStatuses": [container] },
         }));
         assert_eq!(

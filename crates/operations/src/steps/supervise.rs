@@ -1,19 +1,24 @@
 //! Starts and stops the control plane of a host, whoever runs it: systemd or the kubelet.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure, WaitControl};
-use crate::facts::control_plane::{list_stopped, why_not_serving};
+use crate::facts::control_plane::{find_stopped, list_stopped, why_not_serving};
 use crate::facts::machine::read_machine;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel, ProcessSignal};
 use serde_json::json;
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// How long a part may take to be there again: a kubelet waits up to five minutes before it tries a pod once more.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
 
 const PAUSE: Duration = Duration::from_secs(1);
+/// A process that has lived so long has read its flags and files.
+const STABLE: Duration = Duration::from_secs(3);
+const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
 /// Starts what systemd should run. Static pods are the kubelet's.
 pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> {
@@ -98,7 +103,7 @@ pub(crate) async fn start_and_wait(
             remote.name,
             limit.as_secs()
         ))
-        .hint("check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet")
+        .hint(LOG_HINT)
     };
     wait.until(
         &format!("the control plane of {}", remote.name),
@@ -107,6 +112,52 @@ pub(crate) async fn start_and_wait(
         late,
     )
     .await
+}
+
+/// Returns when every control-plane component of the host runs, and has done so for some seconds. One with a wrong flag runs for a
+/// moment after each start.
+pub(crate) async fn wait_until_stable(
+    site: &ClusterSite,
+    host: &str,
+    limit: Duration,
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    let mut wait = wait.begin(&format!("the control plane of {host}"));
+    let mut first_seen = BTreeMap::new();
+    loop {
+        let machine = async { read_machine(&site.host(host).await?).await }.await;
+        let why = machine.map_or_else(
+            |why| Some(why.message),
+            |machine| {
+                let running = ComponentKind::CONTROL_PLANE.into_iter();
+                let running = running.filter_map(|kind| {
+                    Some((kind, machine.component(kind)?.process.as_ref()?.pid))
+                });
+                let young = running.filter(|key| {
+                    first_seen
+                        .entry(*key)
+                        .or_insert_with(Instant::now)
+                        .elapsed()
+                        < STABLE
+                });
+                let young = young.fold(None, |first, (kind, _)| first.or(Some(kind.program())));
+                find_stopped(&machine)
+                    .or(young
+                        .map(|program| format!("{program} has just started, and has to stay up")))
+            },
+        );
+        match why {
+            None => return Ok(()),
+            Some(why) if wait.duration() > limit.max(STABLE * 2) => {
+                return Err(StepFailure::new(format!(
+                    "the control plane of {host} isn't stable after {} s: {why}",
+                    limit.as_secs()
+                ))
+                .hint(LOG_HINT));
+            }
+            Some(why) => wait.pause(PAUSE, &why).await?,
+        }
+    }
 }
 
 /// Start the control planes of all hosts, and wait until they are at work.

@@ -1,17 +1,20 @@
 //! The members of etcd that API servers know: their flag `--etcd-servers` follows the member list, one API server at a time. All at once
 //! would be an outage (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
+use crate::facts::certs::etcd_member_certs;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
-use crate::facts::urls;
+use crate::facts::{control_plane, urls};
 use crate::steps::reconfigure::{GateRule, Reconfigure};
 use crate::wording::count_of;
+use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
-use kopsrun_cluster::{EtcdCluster, RemoteHost};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +34,8 @@ pub(crate) struct UpdateApiServers {
     /// A host that is none of the control plane when it is over, and one that has become one.
     pub(crate) without: Option<String>,
     pub(crate) with: Option<String>,
+    /// Otherwise a list that the operator has chosen on purpose stays as it is.
+    pub(crate) has_new_address: bool,
 }
 
 /// Client URLs of the voters. An empty list is left as the API servers have it.
@@ -73,11 +78,49 @@ fn rewrite_list(
 }
 
 async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, StepFailure> {
-    let members = etcd.members().await?.into_iter();
+    Ok(client_urls_of(etcd.members().await?.into_iter()))
+}
+
+fn client_urls_of(members: impl Iterator<Item = EtcdMember>) -> BTreeSet<String> {
     let voters = members.filter(|m| !m.learner && m.has_started());
-    Ok(voters
+    voters
         .filter_map(|m| m.client_urls.into_iter().next())
-        .collect())
+        .collect()
+}
+
+/// The list is meant to name all members, and doesn't. One with a load balancer or other names, or with only the host's own member, isn't.
+fn misses_members(
+    list: &BTreeSet<String>,
+    members: &BTreeSet<String>,
+    own: &BTreeSet<String>,
+) -> bool {
+    let is_own =
+        |url: &String| urls::host_and_port(url).is_some_and(|(host, _)| own.contains(&host));
+    list != members && !list.is_disjoint(members) && !list.iter().all(is_own)
+}
+
+fn is_outdated(
+    site: &ClusterSite,
+    host: &str,
+    machine: &MachineModel,
+    members: &BTreeSet<String>,
+) -> bool {
+    let own = etcd_member_certs::addresses(site, host);
+    misses_members(&control_plane::etcd_servers_of(machine), members, &own)
+}
+
+/// Those of `hosts` whose API server runs with other etcd members than these. One that can't be read is left out.
+pub(crate) async fn find_outdated_hosts(
+    site: &ClusterSite,
+    view: &ClusterView,
+    hosts: &[String],
+) -> Vec<String> {
+    let members = client_urls_of(view.members.iter().map(|seen| seen.member.clone()));
+    let each = hosts.iter().map(async |host| {
+        let machine = read_machine(&site.host(host).await.ok()?).await.ok()?;
+        is_outdated(site, host, &machine, &members).then(|| host.clone())
+    });
+    join_all(each).await.into_iter().flatten().collect()
 }
 
 /// A file of an API server as it should be.
@@ -146,6 +189,9 @@ impl UpdateApiServers {
         else {
             return Ok(None);
         };
+        if !self.has_new_address && !is_outdated(&self.cx.site, host, &machine, &members.main) {
+            return Ok(None);
+        }
         // A later file overrides an earlier one.
         let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
             return Ok(None);
@@ -248,6 +294,19 @@ impl UpdateApiServers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_that_was_chosen_on_purpose_misses_no_member() {
+        let urls = |hosts: &str| {
+            BTreeSet::from_iter(hosts.split(' ').map(|host| format!("https://{host}:2379")))
+        };
+        let misses = |list| misses_members(&urls(list), &urls("a b c"), &["a".to_owned()].into());
+        assert_eq!(["a b", "b", "a b c d"].map(misses), [true; 3]);
+        assert_eq!(
+            ["c b a", "a", "balancer", "127.0.0.1"].map(misses),
+            [false; 4]
+        );
+    }
 
     #[test]
     fn api_servers_follow_the_member_list() {

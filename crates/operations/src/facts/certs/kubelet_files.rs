@@ -13,6 +13,11 @@ pub(crate) fn is_client_certificate(place: &str) -> bool {
     place.starts_with(CLIENT) || matches!(entry, Some("" | "#client-certificate-data"))
 }
 
+/// The kubelet renews it itself, while it is valid: that one, or a serving certificate that the cluster has signed.
+pub(crate) fn is_rotated(place: &str) -> bool {
+    is_client_certificate(place) || place.starts_with(SERVER)
+}
+
 /// A kubelet keeps every certificate that it ever had, and a link to the one that counts.
 pub(crate) fn is_superseded(path: &str, links: &BTreeMap<String, String>) -> bool {
     [CLIENT, SERVER].iter().any(|prefix| {

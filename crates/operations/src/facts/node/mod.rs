@@ -2,7 +2,9 @@
 
 pub mod disruption_budget;
 pub(crate) mod kubeconfig;
+pub(crate) mod own_machine;
 pub(crate) mod rewrite_settings;
+pub(crate) mod selector;
 
 pub mod api;
 pub mod parse_labels;

@@ -178,6 +178,7 @@ impl ApplyContext {
                     goal: RemoveGoal::Remove,
                     drain: rolling.drain,
                     fenced: self.options.fenced.contains(&host.name),
+                    abandon_volumes: self.options.abandon_volumes,
                     hooks: rolling.hooks,
                     backup_age: rolling.backup_age,
                     despite_others: rolling.despite_others,

@@ -74,7 +74,7 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
         MachineFinding::Reachable => {}
         MachineFinding::Unreachable(why) => {
             return Some(format!(
-                "{name} is unreachable ({why}); repair it, or leave it out: --limit 'all:!{name}'"
+                "{name} is unreachable ({why}); repair it, or leave it out with '!{name}' in --limit"
             ));
         }
         MachineFinding::Replaced => {

@@ -248,7 +248,7 @@ async fn is_same_machine(
     if stored.is_some() && (host.member_id.is_some() || !host.is_plane) {
         return Ok(stored == host.member_id);
     }
-    if remove::is_of_another(
+    if crate::facts::kubelet::is_of_another_cluster(
         &crate::facts::kubelet::read_authority(remote).await?,
         kube.authorities(),
     ) {

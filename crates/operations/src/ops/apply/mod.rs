@@ -47,6 +47,9 @@ pub struct ApplyOptions {
     pub prune: Option<usize>,
     /// Hosts to remove that are powered off.
     pub fenced: Vec<String>,
+    /// Volumes that have their data on the hosts to remove are given up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub abandon_volumes: bool,
     pub no_create: bool,
     /// Only the hosts of `rolling` are meant. Otherwise all that the inventory has now, also when the run is resumed.
     pub is_limited: bool,
@@ -98,6 +101,8 @@ pub(crate) struct ClusterCreation {
 
 impl Operation for ApplyOptions {
     type Facts = ApplyFindings;
+
+    const WATCHES_KUBERNETES: bool = false;
 
     fn command(&self) -> &'static str {
         COMMAND

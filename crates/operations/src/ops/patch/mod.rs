@@ -12,8 +12,8 @@ use crate::engine::groups;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::etcd::status;
-use crate::facts::node;
 use crate::facts::{concurrent_maintenance, recent_backup};
+use crate::facts::{machine, node};
 use crate::steps::lock_cluster;
 use crate::steps::members;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
@@ -75,6 +75,10 @@ impl PatchFindings {
 impl Operation for PatchOptions {
     type Facts = PatchFindings;
 
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.rolling.hosts.clone())
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }
@@ -96,7 +100,7 @@ impl Operation for PatchOptions {
             kube,
             options: self.rolling.clone(),
             change: Arc::clone(&change) as _,
-            probe_worked: Arc::default(),
+            progress: Arc::default(),
         });
         let targets = targets(&roll, &change, &nodes).await?;
         let (notes, waves) = match targets.first() {
@@ -179,9 +183,8 @@ async fn read_hosts(
         });
     let read = hosts.map(async |host| {
         let leave_out = |why: StepFailure| {
-            why.hint(format!(
-                "repair the host, or exclude it: --limit 'all:!{host}'"
-            ))
+            let limit = groups::advise_limit(&cx.site, &options.rolling.hosts, &[host]);
+            why.hint(format!("repair the host, or exclude it: {limit}"))
         };
         let packages = HostPackages::open(&cx.site, host, options)
             .await
@@ -267,14 +270,26 @@ async fn order_waves(
         .flat_map(|(_, state)| &state.updates)
         .map(|update| update.name.as_str())
         .collect();
-    notes.push(format!(
-        "packages to update ({}): {}",
-        updates.len(),
-        Vec::from_iter(updates).join(" ")
-    ));
+    notes.push(match updates.len() {
+        0 => "no package has an update".to_owned(),
+        count => format!(
+            "packages to update ({count}): {}",
+            Vec::from_iter(updates).join(" ")
+        ),
+    });
+    if change.options.reboot != RebootPolicy::Never {
+        let each = targets.iter().map(async |target| {
+            let remote = &change.hosts[&target.host].0.remote;
+            machine::check_start_at_boot(&target.host, &machine::read_machine(remote).await?)
+        });
+        join_all(each)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+    }
     notes.extend(left_out(change));
     let drained: Vec<_> = targets.iter().filter(|target| target.is_node).collect();
-    notes.extend(rolling::survey_pods(&rollout.kube, &drained, &options.drain).await?);
+    notes.extend(rolling::survey_pods(&rollout.cx, &rollout.kube, &drained, &options.drain).await?);
 
     let (mut servers, workers): (Vec<_>, Vec<_>) = targets
         .into_iter()

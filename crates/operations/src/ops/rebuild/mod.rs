@@ -49,6 +49,8 @@ pub(crate) struct RebuildFindings {
 impl Operation for RebuildOptions {
     type Facts = RebuildFindings;
 
+    const WATCHES_KUBERNETES: bool = false;
+
     fn command(&self) -> &'static str {
         COMMAND
     }

@@ -58,6 +58,8 @@ impl Operation for RescueOptions {
     /// With the notes for the plan.
     type Facts = (Arc<RescueStep>, Vec<String>);
 
+    const WATCHES_KUBERNETES: bool = false;
+
     fn command(&self) -> &'static str {
         COMMAND
     }

@@ -130,12 +130,26 @@ pub(super) async fn select_survivor(
         !member.peer_urls.iter().any(here) && !options.fenced.contains(&member.name)
     });
     if let Some(member) = stranger {
+        // `replace-node --with` takes a host that is in no group yet.
+        let has_member = |host: &str| {
+            let addresses = collect_facts::addresses(site, host);
+            member
+                .peer_urls
+                .iter()
+                .any(|url| collect_facts::is_at(url, &addresses))
+        };
+        let host = site
+            .inventory
+            .hosts()
+            .into_iter()
+            .find(|host| has_member(host));
+        let host = host.map_or("its host".to_owned(), |host| host.to_string());
         return Err(StepFailure::new(format!(
-            "etcd member {} is on no host of the inventory, and may still be running",
+            "etcd member {} is on no host of the inventory group 'etcd', and may still be running",
             member.name
         ))
         .hint(format!(
-            "add its host to the group 'etcd', or confirm that it is powered off: --fenced {}",
+            "add {host} to the group 'etcd', or confirm that it is powered off: --fenced {}",
             member.name
         )));
     }

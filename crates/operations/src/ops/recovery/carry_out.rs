@@ -1,22 +1,32 @@
 //! Runs the first action of each assessment, until none is left.
 
-use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess};
+use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::workloads::WorkloadSet;
+use crate::facts::{controllers, node};
 use crate::ops::child_run::{self, ChildRun};
 use crate::ops::recover_etcd::select_survivor::{LogEnd, read_log_ends};
 use crate::ops::recover_etcd::{self, RescueOptions};
+use crate::ops::renew_certs;
 use crate::ops::replace_node::ReplaceOptions;
 use crate::ops::restore_etcd::collect_facts::find_earlier_intent;
 use crate::ops::start_etcd::ColdstartOptions;
+use crate::ops::update_etcd_servers::EtcdServersOptions;
 use crate::steps::members::MemberChange;
+use crate::steps::{drain, outcome, supervise};
+use futures::future::try_join_all;
 use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunState};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The file of a run that says how far the disks were when it first set out to replace data.
 const LOG_ENDS: &str = "log-ends.json";
+/// How long controllers and pods may take after the last operation.
+const SETTLE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// What this process has finished of a recovery.
 #[derive(Default)]
@@ -43,9 +53,13 @@ impl RecoverOptions {
         done: &mut RecoveryProgress,
     ) -> Result<OperationReport, OperationStop> {
         let mut has_begun = has_finished_action(cx)?;
+        cx.progress("reading the certificates".to_owned());
+        let mut expired = Box::pin(self.find_expired_hosts(cx)).await;
         loop {
-            // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
-            let action = if self.from.is_some() && !has_begun {
+            let action = if !expired.is_empty() {
+                RecoveryAction::RenewCerts(std::mem::take(&mut expired))
+            } else if self.from.is_some() && !has_begun {
+                // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
                 RecoveryAction::FromSurvivor(self.from.clone())
             } else {
                 cx.progress("reading the etcd hosts".to_owned());
@@ -53,7 +67,10 @@ impl RecoverOptions {
                 show_assessment(cx, &plan)?;
                 match plan.actions.first() {
                     Some(action) => action.clone(),
-                    None => return Ok(report_end(plan.problems, has_begun)),
+                    None => {
+                        let has_changed = has_begun || !done.actions.is_empty();
+                        return Ok(Box::pin(report_end(cx, plan, &self.fenced, has_changed)).await);
+                    }
                 }
             };
             // Data are replaced only for the disaster that the person has called us for.
@@ -77,8 +94,11 @@ impl RecoverOptions {
             let command = format!("kopsrun {action}");
             done.hints.retain(|hint| !hint.ends_with(&command));
             done.hints.extend(report.next);
+            done.hints.retain(|hint| {
+                !hint.ends_with("kopsrun recover") && !outcome::is_about_workload(hint)
+            });
+            has_begun |= !matches!(action, RecoveryAction::RenewCerts(_));
             done.actions.push(action);
-            has_begun = true;
         }
     }
 
@@ -93,6 +113,8 @@ impl RecoverOptions {
                     .recover_from_survivor(cx, self.rescue_options(from))
                     .await;
             }
+            RecoveryAction::RenewCerts(hosts) => certificates::renew_options(hosts).into(),
+            RecoveryAction::UpdateEtcdServers => EtcdServersOptions {}.into(),
             RecoveryAction::Coldstart => ColdstartOptions {}.into(),
             RecoveryAction::Restore(set) => {
                 self.require_no_new_writes(cx, &set).await?;
@@ -188,13 +210,13 @@ fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
     }
 }
 
-/// Before this run was resumed. A rescue alone is only half an action.
+/// Before this run was resumed. A rescue alone is only half an action, and a renewal only prepares one.
 fn has_finished_action(cx: &RunContext) -> Result<bool, StepFailure> {
     let runs = kopsrun_journal::list_since(&cx.site.runs, cx.run.meta().started)
         .map_err(|error| StepFailure::new(format!("earlier runs can't be read: {error}")))?;
     Ok(runs.iter().any(|run| {
         run.meta.parent.as_deref() == Some(cx.run.id())
-            && run.meta.command != recover_etcd::COMMAND
+            && ![recover_etcd::COMMAND, renew_certs::COMMAND].contains(&run.meta.command.as_str())
             && run.state == RunState::Ended(RunEnd::Done)
     }))
 }
@@ -213,8 +235,62 @@ fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> 
     })
 }
 
-/// `problems`: what no action mends.
-fn report_end(problems: Vec<String>, has_changed: bool) -> OperationReport {
+/// After a recovery, a pod has to be scheduled, and the workloads get some time. Returns those that are still short of pods.
+async fn check_workloads(
+    cx: &RunContext,
+    node: &str,
+    fenced: &[String],
+    has_changed: bool,
+) -> Result<Vec<String>, StepFailure> {
+    let kube = node::open(&cx.site).await?;
+    cx.progress("checking the control plane and the workloads".to_owned());
+    // What fails here was started already, so no hint may lead to `recover` again.
+    let planes = groups::control_plane_hosts(&cx.site);
+    let planes = planes.iter().filter(|host| !fenced.contains(host));
+    try_join_all(
+        planes.map(|host| supervise::wait_until_stable(&cx.site, host, SETTLE, cx.wait())),
+    )
+    .await?;
+    if let Some(program) = controllers::find_stalled(&kube, SETTLE, cx.wait())
+        .await?
+        .first()
+    {
+        let why = controllers::describe_stalled(program).message;
+        return Err(StepFailure::new(why).hint(controllers::advise_log(program)));
+    }
+    if has_changed {
+        let proof = drain::prove_scheduler(&kube, node, cx.wait()).await;
+        proof.map_err(|why| {
+            StepFailure::new(why.message).hint(controllers::advise_log("kube-scheduler"))
+        })?;
+    }
+    let mut wait = cx.wait().begin("the workloads");
+    loop {
+        let now = WorkloadSet::read(&kube, &kube.nodes().await?, None).await?;
+        let short = Vec::from_iter(now.find_short().into_values());
+        match short.first() {
+            Some(first) if has_changed && wait.duration() < SETTLE => {
+                wait.pause(PAUSE, first).await?;
+            }
+            _ => return Ok(short),
+        }
+    }
+}
+
+/// `plan` has no action left.
+async fn report_end(
+    cx: &RunContext,
+    plan: RecoveryPlan,
+    fenced: &[String],
+    has_changed: bool,
+) -> OperationReport {
+    let (mut problems, mut short) = (plan.problems, Vec::new());
+    if let Some(node) = plan.any_node.filter(|_| problems.is_empty()) {
+        match check_workloads(cx, &node, fenced, has_changed).await {
+            Ok(found) => short = found,
+            Err(why) => problems.extend([why.message].into_iter().chain(why.hints)),
+        }
+    }
     let unchanged = if has_changed {
         ""
     } else {
@@ -222,6 +298,7 @@ fn report_end(problems: Vec<String>, has_changed: bool) -> OperationReport {
     };
     if problems.is_empty() {
         return OperationReport::done(format!("nothing is left to recover{unchanged}"))
+            .hints(outcome::shorten_list(short))
             .hint("to check certificates, disks and backups too: kopsrun doctor");
     }
     let why = format!("the cluster is not whole, and the rest needs you{unchanged}");

@@ -2,6 +2,7 @@
 //! run, and checks its own preconditions again. After each, the cluster is assessed anew.
 
 mod carry_out;
+mod certificates;
 mod nodes;
 mod with_quorum;
 mod without_quorum;
@@ -46,6 +47,8 @@ pub struct RecoverOptions {
 /// One operation on the way back. Shown as the command that does the same, where there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RecoveryAction {
+    /// Those that have expired, on these hosts.
+    RenewCerts(Vec<String>),
     Coldstart,
     /// From this host, or from the one whose log goes furthest.
     FromSurvivor(Option<String>),
@@ -58,11 +61,14 @@ pub(crate) enum RecoveryAction {
     /// By its id.
     RemoveMember(String),
     ReplaceNode(String),
+    UpdateEtcdServers,
 }
 
 impl fmt::Display for RecoveryAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::RenewCerts(_) => write!(f, "certs renew --within 0"),
+            Self::UpdateEtcdServers => write!(f, "update --etcd-servers on the API servers"),
             Self::Coldstart => write!(f, "start etcd and the control plane"),
             Self::FromSurvivor(None) => write!(f, "recover etcd from a surviving member"),
             Self::FromSurvivor(Some(host)) => write!(f, "recover etcd from the data on {host}"),
@@ -85,6 +91,8 @@ pub(crate) struct RecoveryPlan {
     pub actions: Vec<RecoveryAction>,
     /// What no action mends, with what a person can do.
     pub problems: Vec<String>,
+    /// Any node, where Kubernetes answers. It owns the test pod.
+    pub any_node: Option<String>,
 }
 
 struct DisasterFacts<'a> {

@@ -76,6 +76,7 @@ impl DisasterFacts<'_> {
             .map_err(|why| why.message)?;
             Ok::<_, String>(None)
         });
+        plan.any_node = nodes.first().map(|one| node::name(one).to_owned());
         let mut ready = 0;
         for look in join_all(looks).await {
             match look {

@@ -1,11 +1,11 @@
 //! etcd serves: which members are started, removed or replaced, and which alarms are cleared.
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
-use crate::engine::StepFailure;
+use crate::engine::{StepFailure, groups};
 use crate::facts::control_plane;
 use crate::facts::etcd::detect_quorum;
 use crate::facts::etcd::{corruption, status, stored_data};
-use crate::steps::members;
+use crate::steps::{members, update_apiservers};
 use kopsrun_cluster::ClusterView;
 
 impl DisasterFacts<'_> {
@@ -179,6 +179,13 @@ impl DisasterFacts<'_> {
         );
         if plan.actions.is_empty() {
             self.check_nodes(plan).await?;
+        }
+        // While a host is down its member may come back, and each API server that restarts is one fewer.
+        if plan.actions.is_empty() && plan.problems.is_empty() {
+            let hosts = groups::control_plane_hosts(self.site);
+            let outdated = update_apiservers::find_outdated_hosts(self.site, &view, &hosts).await;
+            plan.actions
+                .extend(outdated.first().map(|_| RecoveryAction::UpdateEtcdServers));
         }
         Ok(())
     }

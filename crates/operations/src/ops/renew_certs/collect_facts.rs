@@ -75,7 +75,7 @@ pub(super) async fn gather(
         let (mut files, links) = host_files::files_and_links(&remote, &paths).await?;
         files.retain(|path, _| {
             let is_wanted = !path.starts_with(kubelet_files::DIRECTORY)
-                || kubelet_files::is_client_certificate(path)
+                || kubelet_files::is_rotated(path)
                 || options.names_path(path);
             is_wanted && !kubelet_files::is_superseded(path, &links)
         });
@@ -116,13 +116,14 @@ pub(super) async fn gather(
         return Ok(observed);
     }
     let hosts: Vec<&str> = unread.iter().map(|(host, _)| host.as_str()).collect();
-    let (names, skipped) = (hosts.join(", "), hosts.join(":!"));
+    let names = hosts.join(", ");
+    let limit = crate::engine::groups::advise_limit(site, &options.hosts, &hosts);
     let failure = StepFailure::new(format!(
         "{names} can't be read, so old certificates would stay"
     ));
-    Err(failure.with_causes(&unread).hint(format!(
-        "or renew only the other hosts: --limit 'all:!{skipped}'"
-    )))
+    Err(failure
+        .with_causes(&unread)
+        .hint(format!("or renew only the other hosts: {limit}")))
 }
 
 impl RenewAccess {

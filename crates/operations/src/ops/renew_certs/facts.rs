@@ -3,7 +3,7 @@
 use super::remaining::{RemainingCertificates, signing_request_hint};
 use super::{kubelet, subjects};
 use crate::engine::StepFailure;
-use crate::facts::certs::kubelet_files::is_client_certificate;
+use crate::facts::certs::kubelet_files::{is_client_certificate, is_rotated};
 use crate::facts::certs::list_certs::SOON;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::HostRoles;
@@ -38,7 +38,7 @@ pub struct RenewOptions {
     pub within: Option<i64>,
     /// How many days new ones last; none: as long as the old ones.
     pub days: Option<i64>,
-    /// A due certificate that can't be renewed is only a note of the plan: the later steps of `apply` don't depend on it.
+    /// A due certificate that can't be renewed is only a note of the plan: the later steps of `apply` and `recover` don't depend on it.
     #[serde(skip)]
     pub is_best_effort: bool,
 }
@@ -180,7 +180,7 @@ pub(super) fn plan(
         let is_selected = options.hosts.contains(&place.host);
         let is_named = options.names_path(&place.path);
         let renews_itself =
-            is_client_certificate(&place.path) && !is_named && !kubelet::is_overdue(issued, now);
+            is_rotated(&place.path) && !is_named && !kubelet::is_overdue(issued, now);
         let used_for = signer.map_or_else(
             || leaf.certificate_use(),
             |signer| authorities[signer].certificate_use(),

@@ -1,10 +1,12 @@
 //! Whether etcd bears it: before the first change, and after each node, no member may be worse than it was.
 
-use super::facts::{CertificateUse, RenewTarget};
+use super::facts::RenewTarget;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::etcd::status;
+use crate::facts::etcd::{detect_quorum, status};
+use futures::future::join_all;
 use jiff::Timestamp;
+use kopsrun_cluster::etcd::quorum::{VoterCount, quorum};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(super) enum HealthBefore {
     /// No host of the group has something to change.
     Apart,
-    /// Certificates of etcd have ended: nobody can ask it before they are new.
+    /// Certificates have expired, and etcd doesn't serve. It can't before they are new, and may not afterwards.
     Ended,
     Known {
         etcd: Arc<EtcdCluster>,
@@ -39,9 +41,7 @@ impl HealthBefore {
         if !places.any(|place| members.contains(&place.host)) {
             return Ok(Self::Apart);
         }
-        let ended = |t: &RenewTarget| {
-            t.authority.certificate_use() == CertificateUse::Etcd && t.issued.not_after <= now
-        };
+        let ended = |t: &RenewTarget| t.issued.not_after <= now;
         let looked = connect_etcd(site).await;
         let (etcd, view) = match looked {
             Ok(looked) => looked,
@@ -88,7 +88,7 @@ impl HealthBefore {
         match self {
             Self::Apart => Vec::new(),
             Self::Ended => vec![
-                "etcd certificates have expired: etcd's health is checked only after all of them are renewed"
+                "certificates have expired, and etcd is down: its health is checked only after all of them are renewed"
                     .to_owned(),
             ],
             Self::Known { unwell, voters, .. } => {
@@ -105,14 +105,10 @@ impl HealthBefore {
     }
 
     /// Wait until all members that were well before are well, asked with the certificates that lie on the hosts now.
-    ///
-    /// `whole`: also when nobody could be asked before, because this is the end.
-    pub(super) async fn gate(&self, cx: &RunContext, whole: bool) -> Result<String, StepFailure> {
-        let none = BTreeSet::new();
+    pub(super) async fn gate(&self, cx: &RunContext) -> Result<String, StepFailure> {
         let before = match self {
             Self::Apart => return Ok("etcd is not affected".to_owned()),
-            Self::Ended if !whole => return Ok("etcd is checked at the end".to_owned()),
-            Self::Ended => &none,
+            Self::Ended => return Ok("etcd is checked at the end".to_owned()),
             Self::Known { unwell, .. } => unwell,
         };
         let look = || async {
@@ -136,6 +132,25 @@ impl HealthBefore {
             "{} of {} voters are healthy",
             voters.healthy, voters.total
         ))
+    }
+}
+
+/// What new certificates have made of an etcd that was down. None: it doesn't answer. Members may be stopped or lost for other reasons.
+pub(super) async fn wait_for_members(cx: &RunContext) -> Result<Option<VoterCount>, StepFailure> {
+    let remotes = status::remotes(&cx.site).await;
+    let running = join_all(remotes.iter().map(detect_quorum::may_run_etcd)).await;
+    let running = running.into_iter().filter(|runs| *runs).count();
+    let mut wait = cx.wait().uninterruptible().begin("etcd to be healthy");
+    loop {
+        let view = connect_etcd(&cx.site).await.ok().map(|(_, view)| view);
+        let voters = view.as_ref().map(ClusterView::voters);
+        let total = voters.map_or(remotes.len(), |voters| voters.total);
+        let are_all_back =
+            view.is_some_and(|view| !view.stale && view.voters().healthy >= running.min(total));
+        if are_all_back || running < quorum(total) || wait.duration() > SETTLE / 2 {
+            return Ok(voters);
+        }
+        wait.pause(PAUSE, "").await?;
     }
 }
 

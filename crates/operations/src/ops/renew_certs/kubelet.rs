@@ -3,7 +3,7 @@
 use super::facts::RenewTarget;
 use super::renew_context::RenewContext;
 use crate::engine::StepFailure;
-use crate::facts::certs::kubelet_files::is_client_certificate;
+use crate::facts::certs::kubelet_files::is_rotated;
 use crate::facts::machine::read_machine;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::is_ready;
@@ -27,7 +27,7 @@ fn node_name(target: &RenewTarget) -> Option<&str> {
 impl RenewContext {
     pub(super) fn kubelet_target<'a>(&'a self, host: &'a str) -> Option<&'a RenewTarget> {
         let mut places = self.places(host);
-        let found = places.find(|(_, place)| is_client_certificate(&place.path));
+        let found = places.find(|(_, place)| is_rotated(&place.path));
         found.map(|(target, _)| target)
     }
 

@@ -43,6 +43,10 @@ pub(crate) struct RenewFindings {
 impl Operation for RenewOptions {
     type Facts = RenewFindings;
 
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.hosts.clone())
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }
@@ -113,6 +117,7 @@ impl Operation for RenewOptions {
             targets: plan.targets,
             intent,
             health,
+            quorum_of_damaged_etcd: std::sync::OnceLock::new(),
             done: std::sync::OnceLock::new(),
         }));
         Ok(findings)
@@ -155,11 +160,25 @@ impl Operation for RenewOptions {
             )),
             None => OperationReport::done("no certificate needs renewal; nothing was changed"),
         };
+        let has_quorum = facts
+            .context
+            .as_ref()
+            .and_then(|one| one.quorum_of_damaged_etcd.get());
+        if let Some(has_quorum) = has_quorum {
+            done.next.insert(0, "the new certificates are in place; bring the rest of the cluster back: kopsrun recover".to_owned());
+            if !has_quorum && !self.is_best_effort {
+                done = OperationReport::failed(done.to_failure());
+            }
+        }
         if let Some(mut why) = facts.unrenewed.clone() {
             why.message = format!("{}; {}", why.message, done.message.unwrap_or_default());
             done = OperationReport::failed(why).hints(done.next);
         }
-        Ok(ended.into_report(cx, done, "that node still has its old certificates"))
+        Ok(ended.into_report(
+            cx,
+            done,
+            "nodes on which the new certificates work keep them, the others have their old ones",
+        ))
     }
 }
 
@@ -224,6 +243,7 @@ mod tests {
             unwell: BTreeSet::new(),
             restarted_kubelets: Default::default(),
             first_remaining: None,
+            quorum_of_damaged_etcd: Default::default(),
             done: Default::default(),
         };
         let facts = RenewFindings {

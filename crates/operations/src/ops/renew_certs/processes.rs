@@ -1,10 +1,10 @@
-//! Parts of Kubernetes' control plane read their certificates when they start. Units of systemd are restarted, and static pods
+//! The control plane and kube-proxy read their certificates when they start. Units of systemd are restarted, and static pods
 //! ended, which their kubelet starts again; which of them are older than their certificates shows without any record.
 
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::facts::control_plane::API_SERVER;
-use crate::facts::machine::{list_named_files, read_machine};
+use crate::facts::machine::{find_node_kubeconfig, list_named_files, read_machine};
 use crate::steps::supervise;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
@@ -22,6 +22,8 @@ fn reader(path: &str) -> Option<&'static str> {
         Some("kube-controller-manager")
     } else if name.starts_with("scheduler") || name.starts_with("kube-scheduler") {
         Some("kube-scheduler")
+    } else if name.starts_with("kube-proxy") {
+        Some("kube-proxy")
     } else if name.contains("apiserver") || name.starts_with("front-proxy") {
         Some(API_SERVER)
     } else {
@@ -30,7 +32,9 @@ fn reader(path: &str) -> Option<&'static str> {
 }
 
 fn reads_file(component: &ComponentState, path: &str) -> bool {
-    reader(path) == Some(component.kind.program()) || list_named_files(component).contains(path)
+    reader(path) == Some(component.kind.program())
+        || list_named_files(component).contains(path)
+        || find_node_kubeconfig(component).as_deref() == Some(path)
 }
 
 pub(super) fn is_read_by_control_plane(machine: &MachineModel, path: &str) -> bool {

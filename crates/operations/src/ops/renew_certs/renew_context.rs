@@ -25,6 +25,8 @@ pub(super) struct RenewContext {
     pub(super) restarted_kubelets: tokio::sync::Mutex<BTreeSet<String>>,
     /// Of the certificates that stay, the earliest end and whose it is.
     pub(super) first_remaining: Option<(Timestamp, String)>,
+    /// Set where etcd was down and isn't whole now: whether it has a quorum.
+    pub(super) quorum_of_damaged_etcd: OnceLock<bool>,
     /// What the last step found.
     pub(super) done: OnceLock<String>,
 }

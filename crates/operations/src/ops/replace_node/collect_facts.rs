@@ -28,7 +28,7 @@ impl ReplaceOptions {
         let (old, new) = self.hosts();
         let all = kube.nodes().await?;
         let before =
-            join::state_before_replacement(cx, old, node::find(&cx.site, &all, old)).await?;
+            join::state_before_replacement(cx, (old, new), node::find(&cx.site, &all, old)).await?;
         let is_plane = is_plane_host(&cx.site, old);
         let mut former = BTreeSet::new();
         if is_plane && old == new {
@@ -87,7 +87,9 @@ async fn observe_machines(
                 .filter(|_| !is_plane_host(&cx.site, &options.node)),
             ..HookFiles::default()
         },
+        abandon_volumes: options.abandon_volumes,
         replaced: true,
+        successor: Some(target.clone()).filter(|new| *new != options.node),
         machine_is_new: is_unconfirmed && target == options.node,
         ..remove::RemoveOptions::default()
     };
@@ -180,7 +182,7 @@ fn forget_conditions(nodes: &mut [Node], name: &str) {
     }
 }
 
-/// The node is on the machine that stands at its address now. One that can't be reached isn't, unless its kubelet speaks.
+/// The node is on the machine that stands at its address now. Without any machine there, nothing can take the node's place.
 async fn is_the_same(
     site: &ClusterSite,
     options: &ReplaceOptions,
@@ -189,7 +191,17 @@ async fn is_the_same(
     match site.host(&options.node).await {
         Ok(machine) => node::runs_on_machine(old, &machine).await,
         Err(why) if is_ready(old) => Err(why.into()),
-        Err(_) => Ok(false),
+        Err(why) => {
+            let (node, why) = (&options.node, StepFailure::from(why));
+            let mut failure = StepFailure::new(format!(
+                "{node} has no machine that could replace it: {why}"
+            ));
+            failure.hints = why.hints;
+            Err(failure
+                .hint(format!("start a new machine at its address, then: kopsrun replace-node {node} --accept-new-host-key {node}"))
+                .hint(format!("or power the old one off, and use another host: kopsrun replace-node {node} --with NEWNODE --fenced"))
+                .hint(format!("or power it off, and do without it: kopsrun remove-node {node} --fenced")))
+        }
     }
 }
 

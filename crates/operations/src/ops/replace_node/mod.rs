@@ -11,7 +11,7 @@ use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::HookFiles;
 use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, RunContext, StepsEnd};
+use crate::engine::{Operation, OperationPlan, PlanEffects, RunContext, StepsEnd};
 use crate::facts::node;
 use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
@@ -50,6 +50,9 @@ pub struct ReplaceOptions {
     pub fenced: bool,
     /// Others may be at work on the nodes.
     pub despite_others: bool,
+    /// Volumes that have their data on the old machine are given up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub abandon_volumes: bool,
 }
 
 impl ReplaceOptions {
@@ -60,6 +63,18 @@ impl ReplaceOptions {
 
     fn hosts(&self) -> (&str, &str) {
         (&self.node, self.target_host())
+    }
+
+    /// Also for a run that finds the old node gone, or that changes only the etcd member.
+    fn list_effects(&self, site: &ClusterSite) -> PlanEffects {
+        let (old, new) = self.hosts();
+        PlanEffects {
+            retired_hosts: Vec::from_iter((old != new).then(|| old.to_owned())),
+            new_planes: Vec::from_iter(
+                (old != new && is_plane_host(site, old)).then(|| new.to_owned()),
+            ),
+            ..PlanEffects::default()
+        }
     }
 
     fn key_consent(&self) -> host_key::KeyConsent {
@@ -103,6 +118,10 @@ pub(crate) struct NodeReplacement {
 impl Operation for ReplaceOptions {
     type Facts = ReplaceFindings;
 
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.with.iter().chain([&self.node]).cloned().collect())
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }
@@ -114,7 +133,8 @@ impl Operation for ReplaceOptions {
 
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let node = facts.node.as_ref().map(|found| self.plan_node(cx, found));
-        let node = node.unwrap_or_default();
+        let mut node = node.unwrap_or_default();
+        node.leave = node.leave.with_effects(self.list_effects(&cx.site));
         if let Some(member) = &facts.member {
             return Ok(OperationPlan::new(
                 &member.title,

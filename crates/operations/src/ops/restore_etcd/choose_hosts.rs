@@ -163,6 +163,8 @@ async fn collect_binaries(
         None => true,
         // What lies beside a pod was left by an earlier try.
         Some(_) if host.service.pod => options.programs.is_some(),
+        // The operator names the release of a set from before an upgrade.
+        Some(own) if options.programs.is_some() && !fits(own) => true,
         // An upgrade was half-way, and the data are of a member that had it.
         Some(own) => some_fit && of.is_some_and(|of| own.minor < of.minor),
     };
@@ -205,21 +207,25 @@ async fn collect_binaries(
         return Ok(());
     };
     for host in hosts.iter_mut().filter(|host| lacks(host)) {
-        host.take(&programs);
+        host.take(&programs, of);
     }
     Ok(())
 }
 
 impl RestoreHost {
     /// A program and one that restores come from this machine. A pod has etcd itself.
-    fn take(&mut self, EtcdPrograms { programs, bumps }: &EtcdPrograms) {
+    fn take(
+        &mut self,
+        EtcdPrograms { programs, bumps }: &EtcdPrograms,
+        of: Option<ReleaseVersion>,
+    ) {
         let name = programs.restorer.file_name().unwrap_or_default();
         self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
         self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
         let keeps_own = self.service.image().is_some()
-            || self
-                .version
-                .is_some_and(|own| own.can_start_from(programs.version));
+            || self.version.is_some_and(|own| {
+                own.can_start_from(programs.version) && of.is_none_or(|of| own.can_start_from(of))
+            });
         if !keeps_own {
             self.bring
                 .push((programs.etcd.clone(), self.program.clone()));

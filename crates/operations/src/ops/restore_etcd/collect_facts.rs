@@ -175,9 +175,7 @@ async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile,
     let (of, keys) = (set.clone(), site.backup_keys.clone());
     let restore = move || {
         let verdict = snapshot::verify(&of, &keys);
-        let nodes_missing = of.manifest.missing.len();
-        // What a partial set lacks is reported where it is needed.
-        if verdict.wrong.len() > nodes_missing {
+        if !verdict.wrong.is_empty() {
             return Err(StepFailure::new(format!(
                 "{} can't be restored: {}",
                 of.manifest.set,

@@ -63,6 +63,8 @@ pub(crate) struct RestoreFindings {
 impl Operation for RestoreEtcdOptions {
     type Facts = RestoreFindings;
 
+    const WATCHES_KUBERNETES: bool = false;
+
     fn command(&self) -> &'static str {
         COMMAND
     }
@@ -141,6 +143,7 @@ impl Operation for RestoreEtcdOptions {
         });
         let done = OperationReport::done(facts.context.verified.get().cloned().unwrap_or_default())
 .hints(joins)
+.hints(self.overrides.fenced.iter().map(|host| crate::steps::remove::advise_wiping(host)))
 .hint("restart everything that caches cluster state, such as operators and GitOps controllers")
 .hint("when the cluster is healthy, delete the old data: kopsrun restore commit");
         let undone = if facts.context.running {

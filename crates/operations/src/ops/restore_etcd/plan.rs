@@ -113,11 +113,17 @@ const STOP: &str = concat!(
     MANIFESTS,
     "/etcd.yaml to ",
     MANIFESTS_ASIDE,
-    "/), then run this command again. Its data will be moved aside, as on the other hosts"
+    "/), then run this command again. Its data will be moved aside"
 );
 
 fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     if let Some(now) = &facts.quorum {
+        // Before anybody stops a healthy etcd for a restore that can't work.
+        if now.unwell.is_empty() {
+            for machine in &facts.machines {
+                check_version(machine, facts.set_version)?;
+            }
+        }
         let failure = StepFailure::new(format!(
             "etcd has quorum: {} of {} voters are healthy. A restore would lose everything written since the backup",
             now.healthy, now.voters
@@ -143,9 +149,9 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             )));
         }
         return Err(match now.unwell.as_slice() {
-            [] => {
-                failure.hint("there is nothing to restore; to see the members: kopsrun etcd status")
-            }
+            [] => failure
+                .hint("if the cluster works, there is nothing to restore; to see the members: kopsrun etcd status")
+                .hint(format!("to go back to the backup anyway, on every etcd host: {STOP}")),
             unwell => unwell.iter().fold(failure, |f, member| {
                 f.hint(format!(
                     "replace the unhealthy member {member} instead: kopsrun replace-node NODE"
@@ -204,7 +210,7 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
         .find(|member| !overrides.fenced.contains(member));
     if let Some(member) = stranger {
         return Err(StepFailure::new(format!(
-            "etcd member {member} of the backed-up cluster is on no host of the inventory, and may still be running"
+            "etcd member {member} of the backed-up cluster is on no host of the inventory group 'etcd', and may still be running"
         ))
         .hint(format!(
             "add its host to the group 'etcd', or confirm that it is powered off: --fenced {member}"
@@ -228,22 +234,13 @@ pub(super) fn machines(
         if !machine.can_run {
             return Err(no_kubelet(host));
         }
-        let fits = |version| of.is_none_or(|of| ReleaseVersion::can_start_from(version, of));
-        match machine.version {
-            None => {
-                return Err(StepFailure::new(format!(
-                    "{host} has no etcd with etcdutl (or etcdctl before 3.6), and no other host can provide them"
-                ))
-                .hint("give a directory on the controller with these binaries: --programs DIR"));
-            }
-            Some(version) if !fits(version) => {
-                return Err(StepFailure::new(format!(
-                    "{host} has etcd {version}, which can't start from data written by etcd {}",
-                    of.map_or_else(String::new, |v| v.to_string())
-                )));
-            }
-            Some(_) => {}
+        if machine.version.is_none() {
+            return Err(StepFailure::new(format!(
+                "{host} has no etcd with etcdutl (or etcdctl before 3.6), and no other host can provide them"
+            ))
+            .hint("give a directory on the controller with these binaries: --programs DIR"));
         }
+        check_version(machine, of)?;
         // The snapshot and the database that is made of it.
         let needed = size * 2 + (64 << 20);
         if machine.free.is_some_and(|free| free < needed) {
@@ -255,6 +252,23 @@ pub(super) fn machines(
         }
     }
     Ok(())
+}
+
+fn check_version(machine: &RestoreMachine, of: Option<ReleaseVersion>) -> Result<(), StepFailure> {
+    let Some((version, of)) = machine
+        .version
+        .zip(of)
+        .filter(|(own, of)| !own.can_start_from(*of))
+    else {
+        return Ok(());
+    };
+    let host = &machine.place.host;
+    Err(StepFailure::new(format!(
+        "{host} has etcd {version}, which can't start from data written by etcd {of}"
+    ))
+    .hint(format!("to install etcd {of} with the restore, unpack that release on the controller and add: --programs DIR"))
+    .hint(format!("for a static pod or Docker, set the image of etcd {of} and its flags by hand; the set has the old files: kopsrun backup fetch SET --to DIR"))
+    .hint("or choose a newer backup set: kopsrun backup list"))
 }
 
 fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {

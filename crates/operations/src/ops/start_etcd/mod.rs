@@ -26,6 +26,8 @@ pub struct ColdstartOptions {}
 impl Operation for ColdstartOptions {
     type Facts = Arc<ColdstartContext>;
 
+    const WATCHES_KUBERNETES: bool = false;
+
     fn command(&self) -> &'static str {
         COMMAND
     }

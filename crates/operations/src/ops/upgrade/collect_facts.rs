@@ -143,14 +143,15 @@ pub(super) async fn targets(
     site: &ClusterSite,
     kube: &KubeClient,
     plan: &UpgradePlan,
+    selected: &[String],
 ) -> Result<BTreeMap<String, UpgradeTarget>, StepFailure> {
     let looks = plan.nodes().into_iter().cloned().map(|node| async move {
         site.host(&node.host).await.map_err(|why| {
             let why = StepFailure::from(why);
             StepFailure::new(format!("{} is unreachable: {}", node.host, why.message)).hint(
                 format!(
-                    "repair the host, or exclude it: --limit 'all:!{}'",
-                    node.host
+                    "repair the host, or exclude it: {}",
+                    crate::engine::groups::advise_limit(site, selected, &[&node.host])
                 ),
             )
         })?;

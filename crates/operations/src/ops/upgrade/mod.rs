@@ -22,7 +22,6 @@ mod whole_plan_tests;
 pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub(crate) use version_skew::is_supported_skew;
 
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
@@ -91,6 +90,10 @@ pub(crate) struct UpgradeFindings {
 impl Operation for UpgradeOptions {
     type Facts = UpgradeFindings;
 
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.rolling.hosts.clone())
+    }
+
     fn command(&self) -> &'static str {
         COMMAND
     }
@@ -120,8 +123,8 @@ impl Operation for UpgradeOptions {
             return Err(OperationReport::done(text).into());
         }
         concurrent_maintenance::refuse(&facts.others_at_work, self.rolling.despite_others)?;
-        let targets = collect_facts::targets(&cx.site, kube, &plan).await?;
-        let probe_worked = Arc::default();
+        let targets = collect_facts::targets(&cx.site, kube, &plan, &self.rolling.hosts).await?;
+        let progress = Arc::default();
         let roll = |one: &VersionPlan| {
             let change = Arc::new(KubernetesChange::new(one, &targets, self.back));
             let rollout = Arc::new(RollingContext {
@@ -135,7 +138,7 @@ impl Operation for UpgradeOptions {
                 kube: kube.clone(),
                 options: self.rolling.clone(),
                 change: Arc::clone(&change) as _,
-                probe_worked: Arc::clone(&probe_worked),
+                progress: Arc::clone(&progress),
             });
             (change, rollout)
         };
@@ -154,7 +157,7 @@ impl Operation for UpgradeOptions {
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
             notes.extend(hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?);
         }
-        notes.extend(check_cluster(&cx.site, kube, self, &targets, to).await?);
+        notes.extend(check_cluster(cx, kube, self, &targets, to).await?);
         for (change, rollout) in &rolls {
             change.check_step_files(rollout)?;
         }
@@ -197,14 +200,15 @@ impl Operation for UpgradeOptions {
 
 /// Pods, removed APIs and the backup: notes for the plan, or a refusal.
 async fn check_cluster(
-    site: &ClusterSite,
+    cx: &RunContext,
     kube: &KubeClient,
     options: &UpgradeOptions,
     targets: &BTreeMap<String, UpgradeTarget>,
     to: ReleaseVersion,
 ) -> Result<Vec<String>, StepFailure> {
+    let site = &cx.site;
     let nodes: Vec<_> = targets.values().map(|target| &target.node).collect();
-    let mut notes = rolling::survey_pods(kube, &nodes, &options.rolling.drain).await?;
+    let mut notes = rolling::survey_pods(cx, kube, &nodes, &options.rolling.drain).await?;
     let by_kubespray = |t: &UpgradeTarget| matches!(t.provisioner, NodeProvisioner::Kubespray(_));
     if targets.values().any(|t| t.node.plane && by_kubespray(t)) {
         if !options.etcd_programs.is_empty() || !options.etcd_images.is_empty() {

@@ -116,9 +116,15 @@ pub(super) fn check_cluster(
         None if is_unidentified => None,
         None => Some(backup(overview.backup.as_ref(), overview.jobs.first(), Timestamp::now())),
     });
-    findings.extend(overview.jobs.iter().map(|job| match job.last_error {
-        None => of_all("schedule", FindingState::Fine, job.describe()),
-        Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
+    findings.extend(overview.jobs.iter().map(|job| {
+        match job.last_error {
+            None if !job.missing_hosts.is_empty() => {
+                of_all("schedule", FindingState::Warning, job.describe())
+                    .advise("repair or replace those hosts, or remove them from the inventory")
+            }
+            None => of_all("schedule", FindingState::Fine, job.describe()),
+            Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
+        }
     }));
     findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
         let message = format!("kopsrun {} was started and has not finished", run.command);

@@ -6,6 +6,7 @@ mod layout;
 mod machine;
 
 mod stored_learner;
+mod workloads;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
@@ -163,7 +164,12 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
                 .filter(|(_, one)| one.root)
                 .map(|(host, _)| host.as_str()),
         );
-        findings.extend(check_likeness(site, &hosts).await.into_iter().flatten());
+        let view = overview.etcd.as_ref().map(|etcd| &etcd.view);
+        let (drift, workloads) = tokio::join!(
+            check_likeness(site, &hosts),
+            Box::pin(workloads::check(site, &hosts, view))
+        );
+        findings.extend(drift.into_iter().flatten().chain(workloads));
     }
     findings.extend(cluster::check_cluster(
         site,

@@ -1,8 +1,8 @@
-//! Whether the pods of a node fit elsewhere, by what they request. Affinities and volumes are the scheduler's to judge.
+//! What pods request, and what nodes have.
 
-use super::takes_pods;
+use crate::facts::workloads::has_finished;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kopsrun_cluster::kube::{Node, Pod, node_of};
+use kopsrun_cluster::kube::{Node, Pod};
 use std::collections::BTreeMap;
 
 /// Processor in thousandths, memory in bytes, number of pods.
@@ -11,6 +11,18 @@ pub struct ResourceAmount {
     pub cpu: f64,
     pub memory: f64,
     pub pods: f64,
+}
+
+impl ResourceAmount {
+    pub(super) fn covers(&self, needs: Self) -> bool {
+        self.cpu >= needs.cpu && self.memory >= needs.memory && self.pods >= needs.pods
+    }
+
+    pub(super) fn subtract(&mut self, taken: Self) {
+        self.cpu -= taken.cpu;
+        self.memory -= taken.memory;
+        self.pods -= taken.pods;
+    }
 }
 
 /// The requests of all of these pods that have not finished.
@@ -25,55 +37,6 @@ pub fn total_requests(pods: &[Pod]) -> ResourceAmount {
     sum
 }
 
-/// The pods among `moving` that fit on no other node, the largest placed first. `all` are the pods of the cluster.
-pub fn unschedulable_pods<'a>(
-    moving: &'a [Pod],
-    leaving: &str,
-    nodes: &[Node],
-    all: &[Pod],
-) -> Vec<&'a Pod> {
-    let mut free: BTreeMap<&str, ResourceAmount> = nodes
-        .iter()
-        .filter(|node| takes_pods(node))
-        .filter_map(|node| Some((node.metadata.name.as_deref()?, allocatable(node))))
-        .filter(|(name, _)| *name != leaving)
-        .collect();
-    for pod in all.iter().filter(|pod| !has_finished(pod)) {
-        if let Some(free) = node_of(pod).and_then(|node_name| free.get_mut(node_name)) {
-            let taken = resource_requests(pod);
-            free.cpu -= taken.cpu;
-            free.memory -= taken.memory;
-            free.pods -= taken.pods;
-        }
-    }
-    let mut largest: Vec<(&Pod, ResourceAmount)> = moving
-        .iter()
-        .filter(|pod| !has_finished(pod))
-        .map(|pod| (pod, resource_requests(pod)))
-        .collect();
-    largest.sort_by(|(_, a), (_, b)| b.memory.total_cmp(&a.memory).then(b.cpu.total_cmp(&a.cpu)));
-    let mut homeless = Vec::new();
-    for (pod, needs) in largest {
-        let fits = |free: &&mut ResourceAmount| {
-            free.cpu >= needs.cpu && free.memory >= needs.memory && free.pods >= needs.pods
-        };
-        match free.values_mut().find(fits) {
-            Some(free) => {
-                free.cpu -= needs.cpu;
-                free.memory -= needs.memory;
-                free.pods -= needs.pods;
-            }
-            None => homeless.push(pod),
-        }
-    }
-    homeless
-}
-
-fn has_finished(pod: &Pod) -> bool {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-    matches!(phase, Some("Succeeded" | "Failed"))
-}
-
 pub fn allocatable(node: &Node) -> ResourceAmount {
     let status = node.status.as_ref();
     status
@@ -82,7 +45,7 @@ pub fn allocatable(node: &Node) -> ResourceAmount {
 }
 
 /// What the scheduler counts: all containers together, or the largest that runs before them.
-fn resource_requests(pod: &Pod) -> ResourceAmount {
+pub(super) fn resource_requests(pod: &Pod) -> ResourceAmount {
     let Some(spec) = &pod.spec else {
         return ResourceAmount::default();
     };
@@ -141,7 +104,6 @@ fn number(text: &str) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn numbers_are_written_in_many_ways() {
@@ -155,49 +117,5 @@ mod tests {
         ] {
             assert!((number(text) - expected).abs() < 1e-9, "{text}");
         }
-    }
-
-    #[test]
-    fn pods_without_a_place_are_found() {
-        let node = |name: &str, ready: &str, pods: &str| -> Node {
-            serde_json::from_value(json!({
-                "apiVersion": "v1", "kind": "Node", "metadata": { "name": name },
-                "status": {
-                    "allocatable": { "cpu": "2", "memory": "4Gi", "pods": pods },
-                    "conditions": [{ "type": "Ready", "status": ready }],
-                },
-            }))
-            .expect("a node")
-        };
-        let pod = |name: &str, node_name: &str, memory: &str| -> Pod {
-            serde_json::from_value(json!({
-                "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name },
-                "spec": { "nodeName": node_name, "containers": [
-                    { "name": "a", "resources": { "requests": { "memory": memory } } }
-                ] },
-            }))
-            .expect("a pod")
-        };
-        let nodes = [
-            node("a", "True", "9"),
-            node("b", "True", "9"),
-            node("c", "False", "9"),
-        ];
-        let moving = [
-            pod("1", "a", "1Gi"),
-            pod("2", "a", "2Gi"),
-            pod("3", "a", "2Gi"),
-        ];
-        let mut all = moving.to_vec();
-        let names = |all: &[Pod]| -> Vec<String> {
-            let left = unschedulable_pods(&moving, "a", &nodes, all);
-            left.iter()
-                .filter_map(|p| p.metadata.name.clone())
-                .collect()
-        };
-        // 4 GiB are free on b, and c is dead.
-        assert_eq!(names(&all), ["1"]);
-        all.push(pod("other", "b", "1Gi"));
-        assert_eq!(names(&all), ["3"]);
     }
 }

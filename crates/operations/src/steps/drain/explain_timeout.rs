@@ -1,7 +1,8 @@
 //! What kept a node from being empty in time, and what helps. Pure.
 
-use super::{is_terminating, label, owner};
+use super::owner;
 use crate::engine::StepFailure;
+use crate::facts::workloads::{is_terminating, pod_label};
 use indexmap::IndexSet;
 use kopsrun_cluster::kube::{DisruptionBudget, Pod, pod_is_ready};
 use std::time::Duration;
@@ -46,7 +47,7 @@ pub(super) fn failure(
                 "stuck in Terminating".to_owned()
             }
         };
-        failure = failure.hint(format!("{}: {state}", label(pod)));
+        failure = failure.hint(format!("{}: {state}", pod_label(pod)));
     }
     advice.extend(can_time_help.then(|| "to wait longer, raise --drain-timeout".to_owned()));
     advice.into_iter().fold(failure, StepFailure::hint)

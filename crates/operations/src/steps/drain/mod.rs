@@ -1,10 +1,16 @@
 //! Empties a node as its pods' budgets allow: evictions, asked for again until they are granted or the time is up.
 
 pub mod capacity;
+mod check_scheduling;
 mod classify_pods;
 mod explain_timeout;
+pub(crate) mod placement;
 
 use crate::engine;
+use crate::facts::volumes::ClaimedVolumes;
+use crate::facts::workloads::{has_finished, is_terminating, pod_label};
+use crate::wording::list_some;
+pub(crate) use check_scheduling::{check_admission, prove_scheduler};
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 
 use crate::engine::{StepFailure, WaitControl};
@@ -24,6 +30,8 @@ const AGAIN: Duration = Duration::from_secs(5);
 /// How long no API server may answer. One that dies has done it no harm: the pods that are asked to end do so.
 const SILENCE: Duration = Duration::from_secs(120);
 
+pub(crate) const DOWNTIME_HINT: &str = "to evict the pods anyway: --allow-downtime";
+
 /// How a node is drained.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainSettings {
@@ -35,6 +43,9 @@ pub struct DrainSettings {
     pub timeout: u64,
     /// Only pods with these labels.
     pub selector: String,
+    /// Pods may be evicted that have no other node, or that the cluster can't start again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_downtime: bool,
 }
 
 impl Default for DrainSettings {
@@ -45,6 +56,7 @@ impl Default for DrainSettings {
             grace: None,
             timeout: 600,
             selector: String::new(),
+            allow_downtime: false,
         }
     }
 }
@@ -96,7 +108,7 @@ impl PodSurvey {
     pub fn check_allowed_losses(&self) -> Result<(), StepFailure> {
         let of = |loss| {
             let pods = self.refuse.iter().filter(move |(l, _)| *l == loss);
-            pods.map(|(_, pod)| label(pod)).collect::<Vec<_>>()
+            pods.map(|(_, pod)| pod_label(pod)).collect::<Vec<_>>()
         };
         let (emptydir, unmanaged) = (of(PodLoss::EmptyDir), of(PodLoss::Unmanaged));
         if self.refuse.is_empty() {
@@ -120,6 +132,23 @@ impl PodSurvey {
                 .hint("to accept the loss of these pods: --force");
         }
         Err(failure)
+    }
+
+    /// What the evictions do to applications even when all goes well, for the plan.
+    pub(crate) fn describe_side_effects(&self, volumes: &ClaimedVolumes) -> Vec<String> {
+        let running = Vec::from_iter(self.evict.iter().filter(|pod| !has_finished(pod)));
+        let mut data = volumes.list_unpinned(&running);
+        data.retain(|(_, volume)| !volume.workloads.is_empty());
+        let data = list_some(data.iter().map(|(_, volume)| &volume.description));
+        let jobs = running
+            .iter()
+            .filter(|pod| controller(pod).is_some_and(|(kind, _)| kind == "Job"));
+        let jobs = list_some(BTreeSet::from_iter(jobs.map(|pod| owner(pod))));
+        let notes = [
+            (!data.is_empty()).then(|| format!("DATA STAY BEHIND: on another node, pods start without what they wrote to {data}")),
+            (!jobs.is_empty()).then(|| format!("these Jobs lose a pod, and fail if their backoffLimit allows no other: {jobs}")),
+        ];
+        notes.into_iter().flatten().collect()
     }
 
     /// Budgets that allow no eviction of these pods now, for the plan.
@@ -267,22 +296,8 @@ async fn remaining_pods<'a>(
     }
 }
 
-fn is_terminating(pod: &Pod) -> bool {
-    pod.metadata.deletion_timestamp.is_some()
-}
-
 fn uid(pod: &Pod) -> String {
     pod.metadata.uid.clone().unwrap_or_default()
-}
-
-/// `namespace/name`
-pub fn label(pod: &Pod) -> String {
-    let meta = &pod.metadata;
-    format!(
-        "{}/{}",
-        meta.namespace.as_deref().unwrap_or_default(),
-        meta.name.as_deref().unwrap_or_default()
-    )
 }
 
 /// `Deployment default/web`
@@ -292,7 +307,7 @@ fn owner(pod: &Pod) -> String {
             "{kind} {}/{name}",
             pod.metadata.namespace.as_deref().unwrap_or_default()
         ),
-        None => label(pod),
+        None => pod_label(pod),
     }
 }
 

@@ -71,11 +71,11 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
                 ))
             }
         });
-        unfit.extend(
-            checked
-                .err()
-                .map(|why| (format!("{host}: {}", why.message), why.hints)),
-        );
+        unfit.extend(checked.err().map(|why| {
+            let named = format!("{host}: ");
+            let message = why.message.strip_prefix(&named).unwrap_or(&why.message);
+            (format!("{named}{message}"), why.hints)
+        }));
     }
     let mut unfit = unfit.into_iter();
     if let Some((first, hints)) = unfit.next() {

@@ -7,12 +7,16 @@ use crate::facts::api_route::former_address;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
 use crate::steps::labels_taints::NodeMarks;
+use crate::steps::maintenance_cordon;
+use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The file of a run that has it.
 const BEFORE: &str = "node.json";
+/// After so long, a node in service is no longer taken for the work of an interrupted run.
+const STALE: SignedDuration = SignedDuration::from_hours(24);
 
 /// Written down before the node is deleted, because nothing else remembers it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,12 +31,16 @@ pub(crate) struct ReplacedNode {
     /// Its InternalIPs.
     #[serde(default)]
     addresses: Vec<String>,
+    /// When the first try began.
+    #[serde(default)]
+    since: Timestamp,
 }
 
 /// What the node was like before the first run that replaces it: as it is now, or as an interrupted run has written it down.
+/// `successor`: the host that takes its place.
 pub(crate) async fn state_before_replacement(
     cx: &RunContext,
-    node: &str,
+    (node, successor): (&str, &str),
     now: Option<&Node>,
 ) -> Result<ReplacedNode, StepFailure> {
     let earlier = cx
@@ -41,6 +49,14 @@ pub(crate) async fn state_before_replacement(
     let counts = match (&earlier, now) {
         // The old node is still there, and its labels may have changed since.
         (Some(earlier), Some(now)) if now.metadata.uid.as_ref() == Some(&earlier.uid) => false,
+        // The node that has this name now is not what this run makes, so it is the one that leaves.
+        (Some(_), Some(_)) if successor != node => false,
+        (Some(earlier), Some(now))
+            if !maintenance_cordon::is_held(now)
+                && Timestamp::now().duration_since(earlier.since) > STALE =>
+        {
+            false
+        }
         // A successor whose machine is gone in its turn is the next one to be replaced.
         (Some(_), Some(now)) => match cx.site.host(node).await {
             Ok(machine) => node::runs_on_machine(now, &machine).await?,
@@ -60,6 +76,7 @@ pub(crate) async fn state_before_replacement(
             .flat_map(node::internal_addresses)
             .map(str::to_owned)
             .collect(),
+        since: Timestamp::now(),
     }))
 }
 

@@ -79,6 +79,8 @@ impl Operation for MemberChange {
     /// A name may mean another member later.
     const CAN_RESUME: bool = false;
     const CHANGES_HOSTS: bool = false;
+    /// These are the ways out of a broken etcd.
+    const WATCHES_KUBERNETES: bool = false;
 
     fn command(&self) -> &'static str {
         match self {
@@ -146,7 +148,10 @@ impl Operation for MemberChange {
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         Ok(match ended.failure {
-            None => OperationReport::done(facts.result.get().cloned().unwrap_or_default()),
+            None => OperationReport::done(facts.result.get().cloned().unwrap_or_default())
+                .hints(matches!(self, Self::Promote(_)).then(|| {
+                    "the API servers use it only when their --etcd-servers names it; to check that: kopsrun doctor".to_owned()
+                })),
             Some((_, why)) if ended.end == RunEnd::Interrupted => {
                 OperationReport::from_interruption(why)
             }

@@ -52,12 +52,13 @@ impl MemberFindings {
             notes: Vec::new(),
             main: CheckedMemberChange::new(&cluster.cx.site, &facts, plan),
             for_events: None,
-            api_servers: (facts.node != facts.target || request.adds).then(|| UpdateApiServers {
+            api_servers: Some(UpdateApiServers {
                 cx: cluster.cx.clone(),
                 etcd: Arc::default(),
                 events: None,
                 without: None,
                 with: None,
+                has_new_address: facts.node != facts.target || request.adds,
             }),
             next: Vec::new(),
         }

@@ -14,7 +14,6 @@ impl RemoveFacts {
             there: true,
             ready: "True".to_owned(),
             in_inventory: true,
-            others_take_pods: 2,
             evict: 3,
             ..Self::default()
         }

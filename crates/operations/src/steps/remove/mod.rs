@@ -6,10 +6,12 @@
 mod etcd_membership;
 #[cfg(test)]
 mod findings_for_tests;
+mod losses;
 mod plan;
 mod remove_context;
 mod steps;
 
+pub(crate) use losses::advise_wiping;
 pub use plan::{RemoveFacts, RemoveGoal};
 
 use crate::engine::cluster_site::ClusterSite;
@@ -22,22 +24,22 @@ use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::host::read_machine_id;
 use crate::facts::kubelet;
 use crate::facts::machine::{check_node_layout, refuse_obstacles};
-use crate::facts::node::{self, api};
-use crate::facts::{concurrent_maintenance, recent_backup};
-use crate::steps::drain::{self, capacity};
+use crate::facts::node::{self, api, own_machine};
+use crate::facts::volumes::ClaimedVolumes;
+use crate::facts::workloads::pod_label;
+use crate::facts::{concurrent_maintenance, control_plane, recent_backup};
+use crate::steps::drain;
 use crate::steps::maintenance_cordon;
 use crate::steps::route::{self, RouteFindings};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{
     KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use x509_parser::pem::Pem;
 
 /// The verbs, as runs record them.
 pub const REMOVE: &str = "remove-node";
@@ -58,9 +60,15 @@ pub struct RemoveOptions {
     pub backup_age: Option<Duration>,
     /// Others may be at work on the nodes.
     pub despite_others: bool,
+    /// Volumes that have their data on the machine are given up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub abandon_volumes: bool,
     /// It comes back as another node: what is said of its machine and its roles is looked after elsewhere.
     #[serde(skip)]
     pub replaced: bool,
+    /// With `replaced`: the other host that takes its place. None: it comes back under its own name.
+    #[serde(skip)]
+    pub successor: Option<String>,
     /// For a plan: the machine at its address has a new host key, and is taken for another one.
     #[serde(skip)]
     pub machine_is_new: bool,
@@ -124,7 +132,7 @@ pub(crate) async fn observe(
     {
         options.node = host;
     }
-    let (facts, remote, membership) = collect_facts(&cx.site, &options, kube, &nodes).await?;
+    let (facts, remote, membership) = collect_facts(cx, &options, kube, &nodes).await?;
     plan::check_rules(&facts, &options)?;
     let mut notes = Vec::new();
     if facts.membership.is_some()
@@ -161,6 +169,7 @@ pub(crate) async fn observe(
     if let Some(remote) = &remote {
         let instances = read_instances(remote).await?;
         check_node_layout(&remote.name, &instances.machine, facts.plane)?;
+        check_unlisted_roles(&cx.site, &facts, &instances).await?;
         if facts.member {
             let obstacles = instances
                 .member
@@ -204,7 +213,7 @@ pub(crate) async fn observe(
 
 /// Facts, read now. Changes nothing.
 async fn collect_facts(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &RemoveOptions,
     kube: &KubeClient,
     nodes: &[Node],
@@ -216,6 +225,7 @@ async fn collect_facts(
     ),
     StepFailure,
 > {
+    let site = &cx.site;
     let known = site.inventory.has_host(&options.node);
     let found = node::find(site, nodes, &options.node);
     if found.is_none() && !(known && options.goal == RemoveGoal::Remove) {
@@ -236,7 +246,10 @@ async fn collect_facts(
         },
     };
     let other_machine = match (&remote, found) {
-        (Some(remote), Some(node)) => !node::runs_on_machine(node, remote).await?,
+        (Some(remote), Some(node)) => {
+            own_machine::refuse_other_node(node, nodes, remote).await?;
+            !node::runs_on_machine(node, remote).await?
+        }
         (Some(remote), None) => {
             is_no_other(site, nodes, remote, kube).await?;
             false
@@ -250,9 +263,21 @@ async fn collect_facts(
     let survey = options.drain.survey(kube, node).await?;
     if unreachable.is_none() && !other_machine {
         survey.check_allowed_losses()?;
+        drain::check_admission(kube, (&survey.evict, &options.drain), cx.wait()).await?;
     }
-    let everywhere = kube.pods().await?;
-    let homeless = capacity::unschedulable_pods(&survey.evict, node, nodes, &everywhere);
+    let (everywhere, volumes) = (kube.pods().await?, ClaimedVolumes::read(kube).await?);
+    let unasked = survey.refuse.iter().map(|(_, pod)| pod);
+    let evicted = Vec::from_iter(survey.evict.iter().chain(unasked).cloned());
+    let mut at_stake =
+        losses::NodeLosses::find(options, node, (nodes, &everywhere, &volumes), &evicted);
+    if options.goal == RemoveGoal::Remove {
+        at_stake.attachments = kube.attached_volumes(node).await?;
+        if let Some(remote) = remote.as_ref().filter(|_| !other_machine) {
+            let left_behind = losses::find_left_behind(remote, &everywhere, &volumes);
+            at_stake.add_volumes(left_behind.await?);
+        }
+    }
+    at_stake.side_effects = survey.describe_side_effects(&volumes);
     let others = nodes.iter().filter(|other| node::name(other) != node);
     let is_member = crate::engine::groups::is_member(site, &options.node);
     // A member that is replaced has its steps already.
@@ -267,13 +292,7 @@ async fn collect_facts(
         node::check_inventory_groups(site, found, &options.node)?;
         let is_here = |pod: &Pod| node_of(pod) == Some(node);
         if !is_member && everywhere.iter().any(|pod| is_here(pod) && is_etcd(pod)) {
-            return Err(StepFailure::new(format!(
-                "{node} runs an etcd member, but is not in the inventory group '{}'",
-                crate::engine::groups::GROUP
-            ))
-            .hint(
-                "add it to that group: its member is then removed first, if etcd keeps its quorum",
-            ));
+            return Err(refuse_unlisted_member(node));
         }
     }
     let control_plane_hosts = groups::control_plane_hosts(site);
@@ -305,16 +324,15 @@ async fn collect_facts(
         former_address,
         cordoned: found.and_then(cordoned_by),
         others_at_work: concurrent_maintenance::find_maintenance(kube, &others).await?,
-        others_take_pods: others.iter().filter(|o| drain::takes_pods(o)).count(),
         evict: survey.evict.len(),
         stay: survey.stay,
         losses: survey
             .refuse
             .iter()
-            .map(|(_, pod)| drain::label(pod))
+            .map(|(_, pod)| pod_label(pod))
             .collect(),
         blocked: survey.blocking_budgets(&kube.budgets().await?).collect(),
-        homeless: homeless.into_iter().map(drain::label).collect(),
+        at_stake,
     };
     Ok((facts, remote, membership))
 }
@@ -333,10 +351,46 @@ async fn find_former_address(
     addresses.into_iter().next().filter(|_| has_moved)
 }
 
+fn refuse_unlisted_member(node: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "{node} runs an etcd member, but is not in the inventory group '{}'",
+        groups::GROUP
+    ))
+    .hint("add it to that group: its member is then removed first, if etcd keeps its quorum")
+}
+
+/// A group that the inventory lacks says nothing about the machine. An etcd that no API server names is another cluster's.
+async fn check_unlisted_roles(
+    site: &ClusterSite,
+    facts: &RemoveFacts,
+    instances: &EtcdInstances,
+) -> Result<(), StepFailure> {
+    let running = instances
+        .member
+        .as_ref()
+        .filter(|one| one.state.process.is_some());
+    if let Some(member) = running.filter(|_| !facts.member) {
+        let named = control_plane::list_etcd_servers(site).await;
+        let is_named = |url: &String| !crate::facts::urls::is_local(url) && named.contains(url);
+        if facts.plane || member.settings.client_urls().iter().any(is_named) {
+            return Err(refuse_unlisted_member(&facts.node));
+        }
+    }
+    if !facts.plane && control_plane::api_address(&instances.machine).is_some() {
+        return Err(StepFailure::new(format!(
+            "{} runs an API server, but is not in the inventory group '{}'",
+            facts.node,
+            groups::PLANES[0]
+        ))
+        .hint("add it to that group, and to 'etcd' if it is an etcd member"));
+    }
+    Ok(())
+}
+
 /// The static pod of a member.
 fn is_etcd(pod: &Pod) -> bool {
     controller(pod).is_some_and(|(kind, _)| kind == "Node")
-        && drain::label(pod).starts_with("kube-system/etcd-")
+        && pod_label(pod).starts_with("kube-system/etcd-")
 }
 
 /// Kubernetes may know the machine by a name and an address that the inventory hasn't: then it is at work, and wouldn't be drained. Or
@@ -347,7 +401,8 @@ async fn is_no_other(
     machine: &RemoteHost,
     kube: &KubeClient,
 ) -> Result<(), StepFailure> {
-    if is_of_another(&kubelet::read_authority(machine).await?, kube.authorities()) {
+    if kubelet::is_of_another_cluster(&kubelet::read_authority(machine).await?, kube.authorities())
+    {
         return Err(StepFailure::new(format!(
             "the machine of {} belongs to another cluster; nothing was changed on it",
             machine.name
@@ -370,33 +425,4 @@ async fn is_no_other(
         "set its `ip` in the inventory to {}, and try again",
         address.unwrap_or("the node's address")
     )))
-}
-
-/// The authority that a kubelet trusts, PEM in base64, is none of these (DER).
-pub(crate) fn is_of_another(authority: &str, ours: &[Vec<u8>]) -> bool {
-    let pem = STANDARD.decode(authority.trim()).unwrap_or_default();
-    let blocks = Pem::iter_from_buffer(&pem).filter_map(Result::ok);
-    let trusted: Vec<Vec<u8>> = blocks.map(|block| block.contents).collect();
-    !trusted.is_empty() && !ours.is_empty() && !trusted.iter().any(|one| ours.contains(one))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_machine_of_another_cluster_is_known_by_its_authority() {
-        let encode_pem = |der: &[u8]| {
-            let pem = format!(
-                "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-                STANDARD.encode(der)
-            );
-            STANDARD.encode(pem)
-        };
-        let ours = [b"ours".to_vec()];
-        assert!(is_of_another(&encode_pem(b"theirs"), &ours));
-        assert!(!is_of_another(&encode_pem(b"ours"), &ours));
-        // Its kubelet has no access, or names a file.
-        assert!(!is_of_another("", &ours));
-    }
 }

@@ -1,5 +1,6 @@
 //! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
 
+use super::losses::NodeLosses;
 use super::{REMOVE, RemoveContext, RemoveFindings, RemoveOptions, steps};
 use crate::engine::hooks::{self, HookMoment};
 use crate::engine::step::StepDefinition;
@@ -9,7 +10,6 @@ use crate::facts::etcd::events;
 use crate::steps::membership::remove_member;
 use crate::steps::route::balancers::UpdateBalancers;
 use crate::steps::update_apiservers::UpdateApiServers;
-use crate::wording::count_of;
 use kopsrun_cluster::kube::NodeCordon;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -49,16 +49,13 @@ pub struct RemoveFacts {
     pub cordoned: Option<NodeCordon>,
     /// Who else works on the nodes, a sentence each.
     pub others_at_work: Vec<String>,
-    /// How many other nodes take pods.
-    pub others_take_pods: usize,
     pub evict: usize,
     pub stay: usize,
     /// Pods without a controller, or with local data, that nobody has agreed to lose.
     pub losses: Vec<String>,
     /// Budgets that allow nothing at the moment.
     pub blocked: Vec<String>,
-    /// Pods that fit on no other node.
-    pub homeless: Vec<String>,
+    pub(crate) at_stake: NodeLosses,
 }
 
 impl RemoveFacts {
@@ -74,19 +71,11 @@ impl RemoveFacts {
 }
 
 pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
-    let node = &facts.node;
     if options.goal == RemoveGoal::Remove {
         may_be_removed(facts, options)?;
     }
     concurrent_maintenance::refuse(&facts.others_at_work, options.despite_others)?;
-    if facts.evict > 0 && facts.others_take_pods == 0 {
-        return Err(StepFailure::new(format!(
-            "{} must be evicted from {node}, but no other node is schedulable",
-            count_of(facts.evict, "pod")
-        ))
-        .hint("check the nodes: kopsrun status"));
-    }
-    Ok(())
+    facts.check_losses(options)
 }
 
 fn list_notes(facts: &RemoveFacts) -> Vec<String> {
@@ -98,12 +87,6 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
     notes.extend(facts.membership.iter().flatten().cloned());
     notes.extend(facts.others_at_work.iter().cloned());
     notes.extend(facts.blocked.iter().cloned());
-    if !facts.homeless.is_empty() {
-        notes.push(format!(
-            "no other node has room for the resource requests of these pods, so they will stay Pending: {}",
-            facts.homeless.join(", ")
-        ));
-    }
     if let Some(cordon) = &facts.cordoned {
         notes.push(format!("{node} is already cordoned by {cordon}"));
     }
@@ -142,26 +125,34 @@ impl RemoveFindings {
         };
         let events_member = self.for_events.as_ref();
         let events_member = events_member.map(|one| remove_member::step(node).bind_context(one));
-        PlanPart::from_notes([list_notes(facts), self.notes.clone()].concat())
-            .followed_by(hook(HookMoment::Before))
-            // Before its address leaves nobody may go there any more.
-            .followed_by(self.routes.move_clients())
-            .ends_with(self.update_balancers().map(UpdateBalancers::step))
-            .ends_with(step(true, steps::cordon::step(node)))
-            .ends_with(step(!is_gone, steps::evict_pods::step(node)))
-            .ends_with(step(is_gone, steps::forget_pods::step(node)))
-            .ends_with(step(leaves, steps::volumes::step(node)))
-            .ends_with(step(
-                leaves && facts.membership.is_some(),
-                remove_member::step(node),
-            ))
-            .followed_by(events::label_part(PlanPart::from_steps(events_member)))
-            .ends_with(step(leaves_machine, steps::stop_kubelet::step(node)))
-            .ends_with(step(leaves, steps::delete_node::step(node)))
-            .ends_with(step(leaves_machine, steps::reset::step(node)))
-            .ends_with(self.update_api_servers().map(UpdateApiServers::step))
-            .followed_by(self.routes.update_keepalived())
-            .followed_by(hook(HookMoment::After))
+        PlanPart::from_notes(
+            [
+                list_notes(facts),
+                facts.describe_losses(&self.options),
+                self.notes.clone(),
+            ]
+            .concat(),
+        )
+        .with_effects(facts.list_effects(&self.options))
+        .followed_by(hook(HookMoment::Before))
+        // Before its address leaves nobody may go there any more.
+        .followed_by(self.routes.move_clients())
+        .ends_with(self.update_balancers().map(UpdateBalancers::step))
+        .ends_with(step(true, steps::cordon::step(node)))
+        .ends_with(step(!is_gone, steps::evict_pods::step(node)))
+        .ends_with(step(is_gone, steps::forget_pods::step(node)))
+        .ends_with(step(leaves, steps::volumes::step(node)))
+        .ends_with(step(
+            leaves && facts.membership.is_some(),
+            remove_member::step(node),
+        ))
+        .followed_by(events::label_part(PlanPart::from_steps(events_member)))
+        .ends_with(step(leaves_machine, steps::stop_kubelet::step(node)))
+        .ends_with(step(leaves, steps::delete_node::step(node)))
+        .ends_with(step(leaves_machine, steps::reset::step(node)))
+        .ends_with(self.update_api_servers().map(UpdateApiServers::step))
+        .followed_by(self.routes.update_keepalived())
+        .followed_by(hook(HookMoment::After))
     }
 
     fn update_balancers(&self) -> Option<UpdateBalancers> {
@@ -183,6 +174,7 @@ impl RemoveFindings {
             events: (self.for_events.as_ref()).map(|one| Arc::clone(&one.membership.etcd)),
             without: Some(self.context.host.clone()),
             with: None,
+            has_new_address: true,
         })
     }
 }
@@ -233,7 +225,7 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
             "{node} is unreachable over SSH: {}",
             why.message
         ))
-        .hint("its containers may still write to volumes: power the machine off, then confirm that with --fenced")),
+        .hint("its containers may still write to volumes, so power the machine off, then confirm that with this option: --fenced")),
         _ => Ok(()),
     }
 }

@@ -1,5 +1,7 @@
 use super::*;
 
+use crate::facts::volumes::LocalVolume;
+use crate::steps::drain::placement::StrandedPod;
 use crate::test_cluster::TestCluster;
 
 fn worker() -> RemoveFacts {
@@ -130,13 +132,67 @@ fn control_planes_and_full_clusters_are_refused() {
     assert!(refused(&plane, &remove()).contains("control-plane node"));
     // It may be drained: what belongs to it stays.
     assert!(plan(&plane, &RemoveOptions::default()).is_ok());
-    let alone = RemoveFacts {
-        others_take_pods: 0,
-        ..worker()
+    let mut alone = worker();
+    alone.at_stake.stranded.push(StrandedPod {
+        workload: "Deployment default/web".to_owned(),
+        description: "default/web-1 (taint)".to_owned(),
+    });
+    let mut drain = RemoveOptions::default();
+    assert!(
+        refused(&alone, &drain)
+            .contains("no other node can take these pods of node4: default/web-1 (taint)")
+    );
+    drain.drain.allow_downtime = true;
+    let part = plan(&alone, &drain).expect("a plan");
+    assert_eq!(part.effects.stranded_workloads, ["Deployment default/web"]);
+}
+
+#[test]
+fn data_that_still_exist_are_given_up_only_with_consent() {
+    let mut facts = worker();
+    facts.at_stake.volumes.push(LocalVolume {
+        description: "PersistentVolume db".to_owned(),
+        claim: Some(("default".to_owned(), "data".to_owned())),
+        workloads: BTreeSet::new(),
+    });
+    let is_lost = |facts: &RemoveFacts, options: &RemoveOptions| {
+        let part = plan(facts, options).expect("a plan");
+        assert!(
+            part.notes
+                .iter()
+                .any(|note| note.contains("PersistentVolume db"))
+        );
+        part.effects
+            .left_to_do
+            .iter()
+            .any(|hint| hint.contains("kubectl delete pvc -n default data"))
     };
-    assert!(refused(&alone, &RemoveOptions::default()).contains("no other node"));
-    let empty = RemoveFacts { evict: 0, ..alone };
-    assert!(plan(&empty, &RemoveOptions::default()).is_ok());
+    assert!(refused(&facts, &remove()).contains("PersistentVolume db"));
+    assert!(is_lost(
+        &facts,
+        &RemoveOptions {
+            abandon_volumes: true,
+            ..remove()
+        }
+    ));
+    let same_name = RemoveOptions {
+        replaced: true,
+        ..remove()
+    };
+    assert!(!is_lost(&facts, &same_name), "in place");
+    (facts.ready, facts.other_machine) = ("Unknown".to_owned(), true);
+    assert!(is_lost(&facts, &same_name), "the disks are gone already");
+    (facts.unreachable, facts.other_machine) = (Some(StepFailure::new("off")), false);
+    assert!(
+        refused(
+            &facts,
+            &RemoveOptions {
+                fenced: true,
+                ..remove()
+            }
+        )
+        .contains("PersistentVolume db")
+    );
 }
 
 /// A drain may be of some pods; who removes a node loses the others too, without a word.

@@ -20,7 +20,8 @@ use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_health::window::WeeklyHours;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// What the person asked for, whatever the change is.
@@ -117,8 +118,16 @@ pub(crate) struct RollingContext {
     pub(crate) kube: KubeClient,
     pub(crate) options: RollingOptions,
     pub(crate) change: Arc<dyn NodeChange>,
+    /// Shared by all changes of one run.
+    pub(crate) progress: Arc<RolloutProgress>,
+}
+
+#[derive(Default)]
+pub(crate) struct RolloutProgress {
     /// Whether a test pod worked before the first node was begun; empty until then.
-    pub(crate) probe_worked: Arc<std::sync::OnceLock<bool>>,
+    probe_worked: OnceLock<bool>,
+    /// The workloads that had pods on the last nodes.
+    moved: tokio::sync::Mutex<BTreeSet<String>>,
 }
 
 impl RollingContext {

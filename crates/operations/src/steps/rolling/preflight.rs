@@ -5,15 +5,20 @@ use super::{RollingContext, RollingTarget, budget_nodes};
 use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
-use crate::facts::node;
+use crate::facts::machine::read_machine;
+use crate::facts::workloads::workload_name;
+use crate::facts::{control_plane, node};
 use crate::steps::drain::takes_pods;
-use crate::steps::{maintenance_cordon, readiness};
+use crate::steps::{maintenance_cordon, outcome, readiness};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{Node, taints};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How long the cluster may take to get well after the last node.
 const SETTLE: Duration = Duration::from_secs(120);
+/// A scheduler exits when it loses its Lease, and is started again.
+const RESTART: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl RollingContext {
@@ -23,6 +28,29 @@ impl RollingContext {
             is_begun &= self.is_held(&target.name).await?;
         }
         self.can_go_on(wave, is_begun).await
+    }
+
+    /// The pods of the last nodes are back, and those of these nodes can come back too. Nothing holds up a node that an earlier run has
+    /// begun: pods may wait for it, and the change may repair the scheduler.
+    pub(super) async fn check_workloads(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
+        let (settings, mut evicted) = (&self.options.drain, Vec::new());
+        for target in wave.iter().filter(|target| target.is_node) {
+            if self.is_held(&target.name).await? {
+                return Ok(());
+            }
+            evicted.extend(settings.survey(&self.kube, &target.name).await?.evict);
+        }
+        let moving = BTreeSet::from_iter(evicted.iter().filter_map(workload_name));
+        let mut moved = self.progress.moved.lock().await;
+        if !settings.allow_downtime {
+            let limit = self.options.ready_timeout.0;
+            outcome::wait_for_workloads(&self.cx, &self.kube, &(&*moved | &moving), limit).await?;
+        }
+        *moved = moving;
+        let first = wave.first().map_or("", |target| &target.name);
+        settings
+            .check_before_drain(&self.kube, (first, &evicted), self.cx.wait())
+            .await
     }
 
     /// A node that would fail the proof afterwards for an older reason, such as a dead kube-proxy, is better left in service.
@@ -47,11 +75,25 @@ impl RollingContext {
         let mut proof = wait
             .until(name, (PAUSE, SETTLE), look, StepFailure::new)
             .await;
-        if proof.is_ok() && self.probe_worked.get() == Some(&true) && self.has_room(&node).await? {
+        if proof.is_ok() && target.plane {
+            let remote = self.cx.site.host(host).await?;
+            let look = async || {
+                Ok(control_plane::find_stopped(&read_machine(&remote).await?).map_or(Ok(()), Err))
+            };
+            proof = wait
+                .until(name, (PAUSE, RESTART), look, |why| {
+                    StepFailure::new(format!("{host}: {why}"))
+                })
+                .await;
+        }
+        if proof.is_ok()
+            && self.progress.probe_worked.get() == Some(&true)
+            && self.has_room(&node).await?
+        {
             proof = self.probe(wait).verify_node(host, SETTLE, Some(true)).await;
         }
         proof.map_err(|why| if wait.is_cancelled() { why } else { why
-        .hint(format!("{name} was not drained or changed; repair it, or exclude it: --limit 'all:!{host}'"))
+        .hint(format!("{name} was not drained or changed; repair it, or exclude it: {}", groups::advise_limit(&self.cx.site, &self.options.hosts, &[host])))
         .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
         .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host") })
     }

@@ -1,15 +1,19 @@
 //! What runs on the nodes that will be drained.
 
-use crate::engine::StepFailure;
-use crate::steps::drain::{self, PodSurvey, capacity};
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::volumes::ClaimedVolumes;
+use crate::steps::drain::placement::PodPlacement;
+use crate::steps::drain::{self, PodSurvey};
+use crate::wording::list_some;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::kube::KubeClient;
 
 /// How many nodes are looked at at once.
 pub(crate) const AT_ONCE: usize = 16;
 
-/// Refuses what nobody has agreed to lose, and says what will hold the drains up.
+/// Refuses what nobody has agreed to lose, and pods that the cluster couldn't start again. Says what will hold the drains up.
 pub(crate) async fn survey_pods(
+    cx: &RunContext,
     kube: &KubeClient,
     targets: &[&super::RollingTarget],
     settings: &drain::DrainSettings,
@@ -20,19 +24,28 @@ pub(crate) async fn survey_pods(
         .try_collect()
         .await?;
     let (all, nodes, budgets) = tokio::try_join!(kube.pods(), kube.nodes(), kube.budgets())?;
-    let (mut whole, mut homeless) = (PodSurvey::default(), Vec::new());
-    for (target, survey) in targets.iter().zip(surveys) {
-        let left = capacity::unschedulable_pods(&survey.evict, &target.name, &nodes, &all);
-        homeless.extend(left.into_iter().map(drain::label));
+    let volumes = ClaimedVolumes::read(kube).await?;
+    let placement = PodPlacement::new(&nodes, &all, &volumes);
+    let mut stranded = Vec::new();
+    for (target, survey) in targets.iter().zip(&surveys) {
+        stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));
+    }
+    let mut whole = PodSurvey::default();
+    for survey in surveys {
         whole.evict.extend(survey.evict);
         whole.refuse.extend(survey.refuse);
     }
     whole.check_allowed_losses()?;
+    // A node that an earlier run has left out of service comes first, and may be what repairs the cluster.
+    if !nodes.iter().any(crate::steps::maintenance_cordon::is_held) {
+        drain::check_admission(kube, (&whole.evict, settings), cx.wait()).await?;
+    }
     let mut notes: Vec<String> = whole.blocking_budgets(&budgets).collect();
-    if !homeless.is_empty() {
+    notes.extend(whole.describe_side_effects(&volumes));
+    if !stranded.is_empty() {
         notes.push(format!(
-            "no other node has room for the resource requests of these pods, so they stay Pending until their node is back: {}",
-            homeless.join(", ")
+            "DOWNTIME: no other node can take these pods, so they are Pending until their node is back: {}",
+            list_some(stranded.iter().map(|one| &one.description))
         ));
     }
     Ok(notes)

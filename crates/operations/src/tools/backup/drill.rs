@@ -76,6 +76,13 @@ pub async fn verify_set(
         .as_ref()
         .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
     verify_files(site, set).await?;
+    for missing in &set.manifest.missing {
+        let text = format!(
+            "the set lacks the files of {}: {}",
+            missing.node, missing.reason
+        );
+        note(sink, MessageLevel::Warning, text);
+    }
     match cluster_identity::expected_cluster(site).await? {
         Some(seen) => cluster_identity::check_same_cluster(set, &seen).map_err(|why| {
             StepFailure::new(format!("it belongs to another cluster: {why}"))

@@ -109,17 +109,14 @@ pub struct SnapshotVerdict {
     pub locked: bool,
 }
 
-/// Read everything in a set and compare it with the manifest. A set that is damaged loses its proof.
+/// Read everything in a set and compare it with the manifest. A set that is damaged loses its proof. One that was taken without
+/// some hosts is not damaged.
 pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
     let mut verdict = SnapshotVerdict::default();
     for archive in &set.manifest.nodes {
         if let Err(error) = set.read_verified_archive(&archive.node, keys) {
             verdict.add(error);
         }
-    }
-    for missing in &set.manifest.missing {
-        let text = format!("{} is missing: {}", missing.node, missing.reason);
-        verdict.wrong.push(text);
     }
     if let Some(snapshot) = &set.manifest.snapshot
         && let Err(error) = open(set, snapshot, keys)

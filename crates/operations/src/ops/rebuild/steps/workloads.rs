@@ -6,7 +6,7 @@ use crate::engine::step::StepDefinition;
 use crate::ops::rebuild::configuration::items;
 use crate::ops::rebuild::differences;
 use crate::tools::backup::record;
-use crate::wording::count_of;
+use crate::wording::{count_of, list_some};
 use jiff::Timestamp;
 use kopsrun_journal::EventSink;
 use serde_json::Value as Json;
@@ -14,7 +14,6 @@ use std::time::Duration;
 
 const ID: &str = "workloads";
 const PAUSE: Duration = Duration::from_secs(2);
-const NAMED_AT_MOST: usize = 10;
 
 pub(super) fn step() -> StepDefinition<RebuildContext> {
     StepDefinition::once(ID, run)
@@ -124,15 +123,6 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
         others => format!("{ready}, {others} NOT Ready"),
     };
     Ok(rebuild_context.workloads.get_or_init(|| summary).clone())
-}
-
-fn list_some(names: &[String]) -> String {
-    match names.split_at_checked(NAMED_AT_MOST) {
-        Some((first, rest)) if !rest.is_empty() => {
-            format!("{} and {} more", first.join(", "), rest.len())
-        }
-        _ => names.join(", "),
-    }
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use crate::ops::renew_certs::collect_facts::{certificate, replace_certificate};
 use crate::ops::renew_certs::facts::CertificateLocation;
 use crate::ops::renew_certs::processes;
 use crate::ops::renew_certs::renew_context::RenewContext;
-use crate::steps::credentials;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
+use crate::steps::{credentials, supervise};
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_cluster::RemoteHost;
@@ -44,7 +44,7 @@ async fn check((renewal, host): &NodeRenewal) -> Result<StepCheck, StepFailure> 
         return Ok(StepCheck::Needed);
     }
     let files = count_of(renewal.places(host).count(), "file");
-    let health = renewal.health.gate(&renewal.cx, false).await?;
+    let health = renewal.health.gate(&renewal.cx).await?;
     Ok(StepCheck::Done(format!("{files} renewed; {health}")))
 }
 
@@ -55,7 +55,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
     for (target, place) in renewal.places(host) {
         new.push((place, renewal.successor(target).await?));
     }
-    renewal.health.gate(&renewal.cx, false).await?;
+    renewal.health.gate(&renewal.cx).await?;
     renewal.cx.check_cancelled()?;
     let paths = renewal.paths(host);
     // Without etcd no API server comes back, so none is waited for.
@@ -63,6 +63,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
     if !renewal.health.comes_later() {
         restarts = processes::list_readers(&read_machine(remote).await?, &paths);
     }
+    let has_restarts = !restarts.is_empty() && !renewal.unwell.contains(host);
     let reconfigure = Reconfigure {
         restarts,
         gate: GateRule::Repair,
@@ -80,7 +81,16 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
     if !renewal.health.comes_later() {
         renewal.wait_for_control_plane(host).await?;
     }
-    renewal.health.gate(&renewal.cx, false).await.map(drop)
+    if has_restarts {
+        supervise::wait_until_stable(
+            &renewal.cx.site,
+            host,
+            supervise::START_LIMIT,
+            renewal.cx.wait(),
+        )
+        .await?;
+    }
+    renewal.health.gate(&renewal.cx).await.map(drop)
 }
 
 async fn wait_for_etcd_ports(

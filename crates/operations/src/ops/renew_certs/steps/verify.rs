@@ -2,6 +2,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
+use crate::ops::renew_certs::health;
 use crate::ops::renew_certs::renew_context::RenewContext;
 use crate::wording::count_of;
 use std::sync::Arc;
@@ -28,12 +29,26 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
             .until(host, (PAUSE, SETTLE), look, late)
             .await?;
     }
-    let health = renewal.health.gate(&renewal.cx, true).await?;
-    for host in &renewal.hosts {
-        renewal.wait_for_control_plane(host).await?;
+    let mut health = renewal.health.gate(&renewal.cx).await?;
+    if renewal.health.comes_later() {
+        let voters = health::wait_for_members(&renewal.cx).await?;
+        health = voters.map_or("etcd doesn't answer".to_owned(), |voters| {
+            format!("{} of {} voters are healthy", voters.healthy, voters.total)
+        });
+        if voters.is_none_or(|voters| voters.healthy < voters.total) {
+            renewal
+                .quorum_of_damaged_etcd
+                .get_or_init(|| voters.is_some_and(|voters| voters.has_quorum()));
+        }
     }
-    for host in &renewal.hosts {
-        renewal.wait_for_kubelet(host).await?;
+    // An API server may know only the member that is missing, and a kubelet only that API server.
+    if renewal.quorum_of_damaged_etcd.get().is_none() {
+        for host in &renewal.hosts {
+            renewal.wait_for_control_plane(host).await?;
+        }
+        for host in &renewal.hosts {
+            renewal.wait_for_kubelet(host).await?;
+        }
     }
     let files: usize = renewal
         .targets

@@ -17,9 +17,16 @@ use std::sync::Arc;
 
 /// In their order. Once the restored cluster serves, no data are touched any more.
 pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
+    // An older etcd can't start from the data that a rollback would put back.
+    let is_downgrade = (restore.hosts.iter()).any(|host| host.machine.version < host.version);
+    let prepare = prepare::step();
     let data = [
         stop::step(),
-        prepare::step(),
+        if is_downgrade {
+            prepare.point_of_no_return()
+        } else {
+            prepare
+        },
         aside::step(),
         restore::step(),
     ];

@@ -85,6 +85,10 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), StepFail
         earlier,
         revision: status().map(|s| s.revision).max().unwrap_or_default(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
+        etcd_version: status()
+            .map(|s| s.version.clone())
+            .next()
+            .unwrap_or_default(),
     };
     let mut known = KnownClusters::read(&restore.cx.site.backups)?;
     known.0.insert(restore.cx.site.cluster.clone(), now);

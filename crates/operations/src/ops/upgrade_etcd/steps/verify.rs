@@ -42,6 +42,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         )
         .await?;
     let proof = check_equal_data(of).await?;
+    let cx = &of.etcd_upgrade.cx;
+    crate::facts::cluster_identity::note_etcd_version(&cx.site, of.version, cx);
     let kept = of.kept_directory();
     for member in &of.etcd_upgrade.members {
         member.host.remote.remove(kept).await?;

@@ -27,6 +27,10 @@ pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFail
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let settings = &removal.drain;
+    let pods = settings.survey(&removal.kube, &removal.node).await?.evict;
+    settings
+        .check_before_drain(&removal.kube, (&removal.node, &pods), removal.cx.wait())
+        .await?;
     for _ in 0..FLAPS {
         drain::drain(&removal.kube, &removal.node, settings, removal.cx.wait()).await?;
         if drain::count_remaining_pods(&removal.kube, &removal.node, settings).await? == 0 {

@@ -5,7 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::node::api;
 use crate::steps::rolling::{RollingContext, RollingTarget, names};
-use crate::steps::{drain, maintenance_cordon, readiness};
+use crate::steps::{drain, maintenance_cordon, readiness, supervise};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -100,7 +100,7 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
 /// One node that fails doesn't stop the others in the middle.
 async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
     let rollout = &wave.rollout;
-    if rollout.probe_worked.get().is_some() && !rollout.options.pause.is_zero() {
+    if rollout.progress.probe_worked.get().is_some() && !rollout.options.pause.is_zero() {
         rollout
             .sleep(
                 rollout.options.pause,
@@ -116,16 +116,17 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         return Err(StepFailure::stopped_by_operator());
     }
     rollout.can_take_down(&wave.targets).await?;
-    if rollout.probe_worked.get().is_none() {
+    if rollout.progress.probe_worked.get().is_none() {
         let works = rollout
             .probe(rollout.cx.wait())
             .works_on_other_nodes()
             .await;
-        rollout.probe_worked.get_or_init(|| works);
+        rollout.progress.probe_worked.get_or_init(|| works);
     }
     for target in &wave.targets {
         rollout.check_node_works(target).await?;
     }
+    rollout.check_workloads(&wave.targets).await?;
     // Those checks may have taken minutes.
     rollout.can_take_down(&wave.targets).await?;
     let each = wave.targets.iter().map(|target| async {
@@ -230,7 +231,7 @@ impl NodeWave {
                 .verify_node(
                     host,
                     rollout.options.ready_timeout.0,
-                    rollout.probe_worked.get().copied(),
+                    rollout.progress.probe_worked.get().copied(),
                 )
                 .await?;
         }
@@ -267,9 +268,19 @@ impl NodeWave {
             rollout.cx.wait().uninterruptible(),
             rollout.options.ready_timeout.0,
         );
-        if target.is_node {
-            readiness::wait(&rollout.kube, &target.name, ready, limit, wait).await?;
-        }
+        let node = async {
+            if !target.is_node {
+                return Ok(());
+            }
+            readiness::wait(&rollout.kube, &target.name, ready, limit, wait).await
+        };
+        let components = async {
+            if !target.plane {
+                return Ok(());
+            }
+            supervise::wait_until_stable(&rollout.cx.site, &target.host, limit, wait).await
+        };
+        tokio::try_join!(node, components)?;
         // A new kubelet starts static pods again, some seconds after its node is ready.
         if target.plane {
             api::wait_for_apiserver(&rollout.cx.site, &target.host, limit, wait).await?;

@@ -1,0 +1,126 @@
+//! The live cluster wins over any record: a run whose work another has finished is closed, and what it intended counts no more.
+
+use super::cluster_site::ClusterSite;
+use super::intents::NODE_JOINS;
+use super::{RunContext, StepFailure};
+use jiff::Timestamp;
+use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunMeta, RunState, RunSummary};
+use kopsrun_safe_types::foreign::JoinName;
+use std::collections::BTreeSet;
+
+/// A file of the run record, with the id of the run that has done all its steps. That may be the run itself.
+const CLOSED: &str = "closed-by";
+const NODE_CHANGES: [&str; 3] = [NODE_JOINS[0], NODE_JOINS[1], "remove-node"];
+
+/// Nobody has to finish its work any more.
+pub(crate) fn is_over(site: &ClusterSite, run: &RunSummary) -> bool {
+    run.state == RunState::Ended(RunEnd::Done)
+        || site.runs.entry(&run.meta.id).join(CLOSED).exists()
+}
+
+/// # Errors
+/// This run is resumed, and is closed.
+pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
+    let Ok(by) = std::fs::read_to_string(run.dir().join(CLOSED)) else {
+        return Ok(());
+    };
+    let why = if by == run.id() {
+        "this run has done all its steps: there is nothing to resume".to_owned()
+    } else {
+        let nodes = crate::wording::list_some(list_nodes(run.meta(), &["node", "nodes"]));
+        format!("another run has replaced, added or removed {nodes} since this one stopped: {by}")
+    };
+    Err(StepFailure::new(why).hint("see how the cluster is now: kopsrun status"))
+}
+
+fn list_nodes<'a>(meta: &'a RunMeta, options: &[&str]) -> BTreeSet<&'a str> {
+    let values = options.iter().map(|name| &meta.options[name]);
+    let values = values.flat_map(|value| {
+        value
+            .as_array()
+            .map_or(std::slice::from_ref(value), Vec::as_slice)
+    });
+    values.filter_map(|value| value.as_str()).collect()
+}
+
+/// `later` has added, replaced or removed all nodes that `earlier` was about.
+fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
+    let nodes = list_nodes(earlier, &["node", "nodes"]);
+    !nodes.is_empty() && nodes.is_subset(&list_nodes(later, &["node", "nodes", "with"]))
+}
+
+/// When this run has done all its steps, and is about to end with `end`.
+///
+/// # Errors
+/// This run's record can't be written.
+pub(crate) fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
+    let own = cx.run.meta();
+    if end != RunEnd::Done && NODE_CHANGES.contains(&own.command.as_str()) {
+        cx.run.write_file(CLOSED, own.id.as_bytes())?;
+    }
+    if !NODE_CHANGES.contains(&own.command.as_str()) {
+        return Ok(());
+    }
+    for run in cx
+        .list_tries(&NODE_CHANGES, Timestamp::UNIX_EPOCH)
+        .unwrap_or_default()
+    {
+        let is_open =
+            run.state != RunState::Running && !run.meta.only_plans() && !is_over(&cx.site, &run);
+        if is_open
+            && has_overtaken(own, &run.meta)
+            && let Err(why) = close_run(cx, &run)
+        {
+            cx.warn(
+                None,
+                format!("the overtaken run {} can't be closed: {why}", run.meta.id),
+            );
+        }
+    }
+    Ok(())
+}
+
+fn close_run(cx: &RunContext, run: &RunSummary) -> std::io::Result<()> {
+    let own = cx.run.meta();
+    std::fs::write(cx.site.runs.entry(&run.meta.id).join(CLOSED), &own.id)?;
+    if !run.is_unfinished() {
+        return Ok(());
+    }
+    let reopened = RecordedRun::reopen(&cx.site.runs, &run.meta.id, &own.user, None);
+    let (record, _) = reopened.map_err(std::io::Error::other)?;
+    record.emit_synced(RunEvent::RunFinished {
+        end: RunEnd::Failed,
+        exit_code: 2,
+        message: Some(format!(
+            "overtaken by the run {}: kopsrun {}",
+            own.id,
+            own.short_line()
+        )),
+        next: Vec::new(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_run_is_overtaken_when_none_of_its_nodes_is_left() {
+        let meta = |options| RunMeta {
+            options,
+            ..RunMeta::new("test", &[], Vec::new())
+        };
+        let (replace, add_both) = (
+            meta(json!({ "node": "a", "with": "b" })),
+            meta(json!({ "nodes": ["a", "b"] })),
+        );
+        assert!(has_overtaken(&meta(json!({ "nodes": ["a"] })), &replace));
+        assert!(
+            !has_overtaken(&meta(json!({ "nodes": ["b"] })), &replace),
+            "a has yet to leave"
+        );
+        assert!(!has_overtaken(&meta(json!({ "node": "a" })), &add_both));
+        assert!(has_overtaken(&replace, &add_both));
+    }
+}

@@ -1,0 +1,151 @@
+//! Kubernetes is addressed by a node's name, and its machine by the inventory's address. This checks that both lead to one machine.
+
+use super::{internal_addresses, name};
+use crate::engine::StepFailure;
+use crate::facts::host::list_addresses;
+use crate::facts::kubelet;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready, machine_id};
+
+#[derive(Debug, PartialEq, Eq)]
+enum MachineOwner<'a> {
+    Own,
+    OtherNode(&'a str),
+    /// It has the node's address, and another machine id.
+    Successor,
+    Unknown,
+}
+
+/// Cloned machines share their id, so among them the addresses decide.
+fn find_owner<'a>(
+    own: &Node,
+    nodes: &'a [Node],
+    id: &str,
+    addresses: &[String],
+) -> MachineOwner<'a> {
+    let has_address =
+        |node: &Node| internal_addresses(node).any(|one| addresses.iter().any(|own| own == one));
+    if is_on(own, id) && has_address(own) {
+        return MachineOwner::Own;
+    }
+    let mut others = nodes.iter().filter(|node| name(node) != name(own));
+    match others.find(|node| machine_id(node) == Some(id) && has_address(node)) {
+        Some(other) => MachineOwner::OtherNode(name(other)),
+        None if is_on(own, id) => MachineOwner::Own,
+        None if has_address(own) => MachineOwner::Successor,
+        None => MachineOwner::Unknown,
+    }
+}
+
+async fn read_owner<'a>(
+    own: &Node,
+    nodes: &'a [Node],
+    remote: &RemoteHost,
+) -> Result<MachineOwner<'a>, StepFailure> {
+    let id = remote.query(&["cat", "/etc/machine-id"]).await?.output;
+    let id = id.trim();
+    if is_on(own, id) && nodes.iter().filter(|node| is_on(node, id)).count() == 1 {
+        return Ok(MachineOwner::Own);
+    }
+    Ok(find_owner(own, nodes, id, &list_addresses(remote).await?))
+}
+
+fn refuse_address(own: &Node, remote: &RemoteHost, whose: &str) -> StepFailure {
+    let host = &remote.name;
+    let address = internal_addresses(own).next().unwrap_or("no address");
+    StepFailure::new(format!(
+        "the inventory's address of {host} leads to {whose}"
+    ))
+    .hint(format!(
+        "correct `ansible_host` of {host} in the inventory; the node {} reports {address}",
+        name(own)
+    ))
+}
+
+/// For operations that expect a new machine.
+///
+/// # Errors
+/// The machine is that of another node.
+pub(crate) async fn refuse_other_node(
+    own: &Node,
+    nodes: &[Node],
+    remote: &RemoteHost,
+) -> Result<(), StepFailure> {
+    match read_owner(own, nodes, remote).await? {
+        MachineOwner::OtherNode(other) => Err(refuse_address(
+            own,
+            remote,
+            &format!("the machine of the node {other}"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// # Errors
+/// The machine is that of another node, or the node is Ready on another machine. One that isn't Ready may just have got a new one.
+pub(crate) async fn check_machine(
+    kube: &KubeClient,
+    (own, nodes): (&Node, &[Node]),
+    remote: &RemoteHost,
+) -> Result<(), StepFailure> {
+    let whose = match read_owner(own, nodes, remote).await? {
+        MachineOwner::Own => return Ok(()),
+        MachineOwner::OtherNode(other) => format!("the machine of the node {other}"),
+        _ if !is_ready(own) => return Ok(()),
+        MachineOwner::Successor => {
+            // A kubelet reports a new machine id only after its restart.
+            let authority = kubelet::read_authority(remote).await?;
+            if kubelet::is_of_another_cluster(&authority, kube.authorities()) {
+                "a node of another cluster".to_owned()
+            } else if super::read_kubelet_machine_id(remote).await?.is_some() {
+                return Ok(());
+            } else {
+                let host = &remote.name;
+                return Err(StepFailure::new(format!(
+                    "{host} has a new machine, which is not a node yet"
+                ))
+                .hint(format!("make it the node: kopsrun replace-node {host}")));
+            }
+        }
+        MachineOwner::Unknown => "a machine that is no node of this cluster".to_owned(),
+    };
+    Err(refuse_address(own, remote, &whose))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::make_node;
+    use k8s_openapi::api::core::v1::{NodeAddress, NodeSystemInfo};
+
+    fn owner(ids: [&str; 2], id: &str, address: &str) -> String {
+        let nodes = [("a", ids[0]), ("b", ids[1])].map(|(name, id)| {
+            let mut node = make_node(name, serde_json::json!({}));
+            let status = node.status.get_or_insert_default();
+            status.node_info = Some(NodeSystemInfo {
+                machine_id: id.to_owned(),
+                ..Default::default()
+            });
+            status.addresses = Some(vec![NodeAddress {
+                address: format!("at-{name}"),
+                type_: "InternalIP".to_owned(),
+            }]);
+            node
+        });
+        format!(
+            "{:?}",
+            find_owner(&nodes[0], &nodes, id, &[address.to_owned()])
+        )
+    }
+
+    #[test]
+    fn swapped_addresses_are_found_also_among_clones() {
+        assert_eq!(owner(["1", "2"], "1", "at-a"), "Own");
+        assert_eq!(owner(["1", "2"], "2", "at-b"), r#"OtherNode("b")"#);
+        assert_eq!(owner(["1", "1"], "1", "at-a"), "Own");
+        assert_eq!(owner(["1", "1"], "1", "at-b"), r#"OtherNode("b")"#);
+        assert_eq!(owner(["1", "1"], "1", "behind-nat"), "Own");
+        assert_eq!(owner(["1", "2"], "3", "at-a"), "Successor");
+        assert_eq!(owner(["1", "2"], "3", "elsewhere"), "Unknown");
+    }
+}

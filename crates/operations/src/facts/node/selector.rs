@@ -1,0 +1,42 @@
+//! Node selectors, as pods and volumes have them (<https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>).
+
+use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement};
+use kopsrun_cluster::kube::Node;
+
+pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
+
+pub(crate) fn label_of<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
+    Some(node.metadata.labels.as_ref()?.get(key)?.as_str())
+}
+
+/// One of the terms has to match, with all its requirements. An empty term matches no node.
+pub(crate) fn selects_node(selector: &NodeSelector, node: &Node) -> bool {
+    selector.node_selector_terms.iter().any(|term| {
+        let labels = term.match_expressions.iter().flatten();
+        let labels = labels.map(|one| meets_requirement(one, label_of(node, &one.key)));
+        // `metadata.name` is the only field.
+        let fields = term.match_fields.iter().flatten();
+        let fields = fields.map(|one| meets_requirement(one, node.metadata.name.as_deref()));
+        labels.chain(fields).reduce(|all, one| all && one) == Some(true)
+    })
+}
+
+fn meets_requirement(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
+    let values = requirement.values.as_deref().unwrap_or_default();
+    let is_listed = values.iter().any(|one| Some(one.as_str()) == value);
+    let numbers = || {
+        Some((
+            value?.parse::<i64>().ok()?,
+            values.first()?.parse::<i64>().ok()?,
+        ))
+    };
+    match requirement.operator.as_str() {
+        "In" => is_listed,
+        "NotIn" => !is_listed,
+        "Exists" => value.is_some(),
+        "DoesNotExist" => value.is_none(),
+        "Gt" => numbers().is_some_and(|(own, limit)| own > limit),
+        "Lt" => numbers().is_some_and(|(own, limit)| own < limit),
+        _ => false,
+    }
+}

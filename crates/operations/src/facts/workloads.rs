@@ -1,0 +1,273 @@
+//! The applications of a cluster: how many pods each should have, and how many are Ready.
+
+use crate::engine::StepFailure;
+use crate::facts::node;
+use futures::future::try_join_all;
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, controller, is_ready, node_of, pod_is_ready};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Kind, resource, and the field with the number of pods that it should have.
+const OWNERS: [(&str, &str, &str); 3] = [
+    ("Deployment", "deployments", "/spec/replicas"),
+    ("StatefulSet", "statefulsets", "/spec/replicas"),
+    ("DaemonSet", "daemonsets", "/status/desiredNumberScheduled"),
+];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ReplicaCount {
+    ready: u64,
+    desired: u64,
+    /// About one pod that isn't Ready.
+    #[serde(skip)]
+    reason: Option<String>,
+}
+
+impl ReplicaCount {
+    fn count_missing(&self) -> u64 {
+        self.desired.saturating_sub(self.ready)
+    }
+
+    fn describe(&self, name: &str, before: Option<u64>) -> String {
+        let before = before.map(|count| format!(" ({count} before)"));
+        format!(
+            "{name} has {} of {} pods Ready{}: {}",
+            self.ready,
+            self.desired,
+            before.unwrap_or_default(),
+            self.reason.as_deref().unwrap_or("a pod was not created")
+        )
+    }
+}
+
+/// By [`workload_name`]. The pods themselves are counted: a workload's status stands still while no controller manager works.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WorkloadSet(BTreeMap<String, ReplicaCount>);
+
+impl WorkloadSet {
+    /// `only`: at least these workloads; none: all of the cluster.
+    pub(crate) async fn read(
+        kube: &KubeClient,
+        nodes: &[Node],
+        only: Option<&BTreeSet<String>>,
+    ) -> Result<Self, StepFailure> {
+        let namespaces = only.map_or(BTreeSet::from([None]), |names| {
+            names.iter().map(|name| namespace_of(name)).collect()
+        });
+        let each = namespaces.into_iter().map(|one| read_namespace(kube, one));
+        let (mut pods, mut desired) = (Vec::new(), BTreeMap::new());
+        for (its_pods, its_owners) in try_join_all(each).await? {
+            pods.extend(its_pods);
+            desired.extend(its_owners);
+        }
+        Ok(Self::count_pods(&pods, &desired, nodes))
+    }
+
+    /// A workload that `desired` lacks, such as an operator's, should have the pods that it has.
+    pub(crate) fn count_pods(
+        pods: &[Pod],
+        desired: &BTreeMap<String, u64>,
+        nodes: &[Node],
+    ) -> Self {
+        let mut all = BTreeMap::<String, ReplicaCount>::new();
+        let ready_nodes =
+            BTreeSet::from_iter(nodes.iter().filter(|one| is_ready(one)).map(node::name));
+        for pod in pods
+            .iter()
+            .filter(|pod| !has_finished(pod) && !is_terminating(pod))
+        {
+            let Some(name) = workload_name(pod) else {
+                continue;
+            };
+            let count = all.entry(name).or_default();
+            count.desired += 1;
+            // The pods of a dead node may say Ready for minutes.
+            let dead_node = node_of(pod).filter(|name| !ready_nodes.contains(name));
+            match dead_node {
+                Some(name) => count.reason = Some(format!("the node {name} is not Ready")),
+                None if pod_is_ready(pod) => count.ready += 1,
+                None => count.reason = Some(describe_unready_pod(pod)),
+            }
+        }
+        for (name, desired) in desired {
+            all.entry(name.clone()).or_default().desired = *desired;
+        }
+        Self(all)
+    }
+
+    /// A sentence for each workload that has lost Ready pods since `before`. One that was scaled down or deleted has lost none.
+    pub(crate) fn find_regressions(&self, before: &Self) -> BTreeMap<String, String> {
+        let worse = self.0.iter().filter_map(|(name, now)| {
+            let then = before.0.get(name)?;
+            (now.ready < then.ready && now.count_missing() > then.count_missing())
+                .then(|| (name.clone(), now.describe(name, Some(then.ready))))
+        });
+        worse.collect()
+    }
+
+    /// A sentence for each workload that is short of Ready pods.
+    pub(crate) fn find_short(&self) -> BTreeMap<String, String> {
+        let short = self.0.iter().filter(|(_, now)| now.count_missing() > 0);
+        short
+            .map(|(name, now)| (name.clone(), now.describe(name, None)))
+            .collect()
+    }
+
+    pub(crate) fn forget(&mut self, names: &[String]) {
+        self.0.retain(|name, _| !names.contains(name));
+    }
+
+    /// What an interrupted run has taken from a workload counts against the run that finishes its work.
+    pub(crate) fn keep_better(&mut self, earlier: &Self) {
+        for name in self.find_regressions(earlier).into_keys() {
+            self.0.insert(name.clone(), earlier.0[&name].clone());
+        }
+    }
+}
+
+async fn read_namespace(
+    kube: &KubeClient,
+    namespace: Option<&str>,
+) -> Result<(Vec<Pod>, Vec<(String, u64)>), StepFailure> {
+    let scope = namespace.map(|name| format!("namespaces/{name}/"));
+    let scope = scope.as_deref().unwrap_or_default();
+    let owners = OWNERS.map(|(kind, resource, field)| async move {
+        let all = kube
+            .objects(&format!("/apis/apps/v1/{scope}{resource}"))
+            .await?;
+        let each = all.iter().flatten().filter_map(|owner| {
+            let meta = &owner["metadata"];
+            let name = format!(
+                "{kind} {}/{}",
+                meta["namespace"].as_str()?,
+                meta["name"].as_str()?
+            );
+            let desired = owner.pointer(field)?.as_u64()?;
+            Some((
+                name,
+                if meta["deletionTimestamp"].is_null() {
+                    desired
+                } else {
+                    0
+                },
+            ))
+        });
+        Ok(Vec::from_iter(each))
+    });
+    let pods = async {
+        match namespace {
+            Some(name) => kube.pods_in(name).await,
+            None => kube.pods().await,
+        }
+    };
+    let (pods, owners) = tokio::try_join!(pods, try_join_all(owners))?;
+    Ok((pods, owners.concat()))
+}
+
+fn namespace_of(workload: &str) -> Option<&str> {
+    Some(workload.split_once(' ')?.1.split_once('/')?.0)
+}
+
+/// `Deployment default/web`. None for a pod that nothing keeps running: without a controller, static, or of a Job.
+pub(crate) fn workload_name(pod: &Pod) -> Option<String> {
+    let (kind, name) = controller(pod).filter(|(kind, _)| kind != "Node" && kind != "Job")?;
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    Some(format!("{kind} {namespace}/{name}"))
+}
+
+/// `namespace/name`
+pub(crate) fn pod_label(pod: &Pod) -> String {
+    let meta = &pod.metadata;
+    format!(
+        "{}/{}",
+        meta.namespace.as_deref().unwrap_or_default(),
+        meta.name.as_deref().unwrap_or_default()
+    )
+}
+
+pub(crate) fn has_finished(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+    matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+pub(crate) fn is_terminating(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_some()
+}
+
+/// With the reason of the kubelet, such as `CrashLoopBackOff`, or that of the scheduler, where there is one.
+pub(crate) fn describe_unready_pod(pod: &Pod) -> String {
+    let label = pod_label(pod);
+    if node_of(pod).is_none() {
+        let conditions = pod
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        let why = conditions.filter_map(|one| one.message.as_deref()).next();
+        // The rest is about preemption.
+        let why = why.and_then(|text| text.split(". ").next());
+        return format!(
+            "the pod {label} is Pending ({:.200})",
+            why.unwrap_or("no scheduler has looked at it")
+        );
+    }
+    let containers = pod.status.iter().flat_map(|status| {
+        let first = status.init_container_statuses.iter().flatten();
+        first.chain(status.container_statuses.iter().flatten())
+    });
+    let mut reasons =
+        containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
+    let reason = reasons.next().map(|reason| format!(" ({reason:.100})"));
+    format!("the pod {label} is not Ready{}", reason.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::{make_node, make_pod};
+    use serde_json::json;
+
+    fn count(ready: usize, desired: u64) -> WorkloadSet {
+        let pods = vec![make_pod("web", "a", json!({})); ready];
+        let desired = [("StatefulSet default/web".to_owned(), desired)].into();
+        WorkloadSet::count_pods(&pods, &desired, &[make_node("a", json!({}))])
+    }
+
+    #[test]
+    fn only_a_pod_that_is_lost_is_a_regression() {
+        let is_worse = |before: (usize, u64), now: (usize, u64)| {
+            !count(now.0, now.1)
+                .find_regressions(&count(before.0, before.1))
+                .is_empty()
+        };
+        assert!(is_worse((2, 2), (1, 2)));
+        assert!(!is_worse((3, 3), (2, 2)), "scaled down");
+        assert!(!is_worse((2, 2), (2, 5)), "scaled up");
+        assert!(
+            !is_worse((4, 5), (3, 4)),
+            "a DaemonSet with one broken pod has one node fewer"
+        );
+        assert!(
+            WorkloadSet::default()
+                .find_regressions(&count(2, 2))
+                .is_empty(),
+            "deleted"
+        );
+    }
+
+    #[test]
+    fn a_later_try_is_measured_against_the_first() {
+        let mut baseline = count(1, 2);
+        baseline.keep_better(&count(2, 2));
+        assert_eq!(count(1, 2).find_regressions(&baseline).len(), 1);
+    }
+
+    #[test]
+    fn a_pod_of_a_dead_node_is_not_ready() {
+        let pods = [make_pod("web", "gone", json!({}))];
+        let short = WorkloadSet::count_pods(&pods, &BTreeMap::new(), &[]).find_short();
+        assert_eq!(
+            short["StatefulSet default/web"],
+            "StatefulSet default/web has 0 of 1 pods Ready: the node gone is not Ready"
+        );
+    }
+}

@@ -1,0 +1,215 @@
+//! Before a drain: the cluster can start a pod in the ordinary way, through its controller, admission and the scheduler.
+
+use super::{DOWNTIME_HINT, DrainSettings};
+use crate::engine::{StepFailure, WaitControl};
+use crate::facts::controllers;
+use crate::facts::workloads::workload_name;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, pod_is_ready};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const AT_ONCE: usize = 16;
+/// After a restart of the control plane, a new leader may have to fill its caches first.
+const SETTLE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(200);
+const LABEL: &str = "kopsrun.io/scheduler-probe";
+
+/// One Ready pod of each workload. Empty where the operator doesn't mind whether they come back.
+fn choose_samples<'a>(pods: &'a [Pod], settings: &DrainSettings) -> BTreeMap<String, &'a Pod> {
+    let ready = pods
+        .iter()
+        .filter(|pod| pod_is_ready(pod) && !settings.allow_downtime);
+    ready
+        .filter_map(|pod| Some((workload_name(pod)?, pod)))
+        .collect()
+}
+
+/// Changes nothing, so a plan can ask it.
+///
+/// # Errors
+/// No controller manager or scheduler is at work, or the successor of one of these pods would be rejected, or would lack
+/// a ConfigMap or a Secret.
+pub(crate) async fn check_admission(
+    kube: &KubeClient,
+    (pods, settings): (&[Pod], &DrainSettings),
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    let samples = choose_samples(pods, settings);
+    if samples.is_empty() {
+        return Ok(());
+    }
+    let each = samples
+        .iter()
+        .map(|(name, pod)| admit_successor(kube, name, pod));
+    let check = async {
+        controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
+        stream::iter(each).buffered(AT_ONCE).try_collect().await
+    };
+    check
+        .await
+        .map_err(|why: StepFailure| why.hint(DOWNTIME_HINT))
+}
+
+/// Resource and name of the ConfigMaps and Secrets without which the kubelet doesn't start a pod of this spec.
+fn list_references<'a>(spec: &'a Value, found: &mut BTreeSet<(&'static str, &'a str)>) {
+    for one in spec.as_array().into_iter().flatten() {
+        list_references(one, found);
+    }
+    for (key, value) in spec.as_object().into_iter().flatten() {
+        let resource = match key.as_str() {
+            "configMap" | "configMapRef" | "configMapKeyRef" => "configmaps",
+            "secret" | "secretRef" | "secretKeyRef" => "secrets",
+            _ => {
+                list_references(value, found);
+                continue;
+            }
+        };
+        let name = value["name"].as_str().or(value["secretName"].as_str());
+        found.extend(
+            name.filter(|_| value["optional"] != true)
+                .map(|name| (resource, name)),
+        );
+    }
+}
+
+/// A running pod doesn't notice that one was deleted.
+async fn check_references(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
+    let (spec, mut needed) = (json!(pod.spec), BTreeSet::new());
+    list_references(&spec, &mut needed);
+    // The names become a part of a URL. The controller manager makes the one with the CA again by itself.
+    needed.retain(|(_, name)| {
+        *name != "kube-root-ca.crt"
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+    });
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    for (resource, name) in needed {
+        if kube
+            .object(&format!("/api/v1/namespaces/{namespace}/{resource}/{name}"))
+            .await?
+            .is_none()
+        {
+            return Err(StepFailure::new(format!(
+                "{workload} could start no new pod, because {resource}/{name} is missing"
+            ))
+            .hint("create it again, then run this command again"));
+        }
+    }
+    Ok(())
+}
+
+async fn admit_successor(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
+    check_references(kube, workload, pod).await?;
+    let mut successor = Pod {
+        metadata: ObjectMeta {
+            generate_name: Some("kopsrun-dry-run-".to_owned()),
+            namespace: pod.metadata.namespace.clone(),
+            labels: pod.metadata.labels.clone(),
+            annotations: pod.metadata.annotations.clone(),
+            ..ObjectMeta::default()
+        },
+        spec: pod.spec.clone(),
+        status: None,
+    };
+    if let Some(spec) = &mut successor.spec {
+        (spec.node_name, spec.ephemeral_containers) = (None, None);
+    }
+    match kube.admit_pod(&successor).await {
+        // The old pod still counts for the quota. And its copy has what webhooks add to a new pod, so it may get that twice.
+        Err(KubeError::Api { status, .. })
+            if status.code == 422 || status.message.contains("exceeded quota") =>
+        {
+            Ok(())
+        }
+        Err(KubeError::Api { status, .. }) if status.code != 503 => {
+            let why = StepFailure::new(format!(
+                "{workload} would get no new pod, because admission rejects it: {:.400}",
+                status.message
+            ));
+            let is_webhook = status.message.contains("failed calling webhook");
+            Err(why.hint(if is_webhook {
+                "see webhooks without a backend: kopsrun doctor"
+            } else {
+                "repair that, then run this command again"
+            }))
+        }
+        result => Ok(result?),
+    }
+}
+
+/// Creates a pod that fits no node, and waits until a scheduler says so. A Lease shows only that a process lives.
+///
+/// # Errors
+/// No scheduler looks at the pod, or it can't be created.
+pub(crate) async fn prove_scheduler(
+    kube: &KubeClient,
+    node: &str,
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    let owner = kube.node(node).await?.map(|own| {
+        [json!({ "apiVersion": "v1", "kind": "Node", "name": node, "uid": own.metadata.uid, "controller": true })]
+    });
+    let pod = json!({
+        "metadata": { "name": format!("kopsrun-scheduler-probe-{node}"), "namespace": "kube-system", "labels": { LABEL: "" }, "ownerReferences": owner },
+        "spec": {
+            "nodeSelector": { LABEL: "" },
+            "automountServiceAccountToken": false,
+            "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
+            "containers": [{
+                "name": "probe",
+                "image": "registry.k8s.io/pause:3.10",
+                "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
+            }],
+        },
+    });
+    let pod: Pod =
+        serde_json::from_value(pod).map_err(|error| StepFailure::new(error.to_string()))?;
+    // A run that was killed may have left one.
+    kube.forget(&pod).await?;
+    kube.create_pod(&pod).await?;
+    let look = async || {
+        let now = kube.pods_with(LABEL).await?;
+        let own = now
+            .iter()
+            .find(|one| one.metadata.name == pod.metadata.name);
+        let is_seen =
+            own.is_some_and(|one| one.status.iter().any(|status| status.conditions.is_some()));
+        Ok(is_seen.then_some(()).ok_or(String::new()))
+    };
+    let late = |_| {
+        StepFailure::new(format!(
+            "no scheduler has looked at a test pod within {} s",
+            SETTLE.as_secs()
+        ))
+        .hint(controllers::advise_start("kube-scheduler"))
+    };
+    let proof = wait
+        .until("the scheduler", (PAUSE, SETTLE), look, late)
+        .await;
+    kube.forget(&pod).await?;
+    proof
+}
+
+impl DrainSettings {
+    /// Right before the drain of a node, also where the plan has asked already: much may have been restarted since.
+    ///
+    /// # Errors
+    /// An evicted pod would not come back, or that can't be checked.
+    pub(crate) async fn check_before_drain(
+        &self,
+        kube: &KubeClient,
+        (node, pods): (&str, &[Pod]),
+        wait: WaitControl<'_>,
+    ) -> Result<(), StepFailure> {
+        if choose_samples(pods, self).is_empty() {
+            return Ok(());
+        }
+        let proof = prove_scheduler(kube, node, wait).await;
+        proof.map_err(|why| why.hint(DOWNTIME_HINT))?;
+        check_admission(kube, (pods, self), wait).await
+    }
+}

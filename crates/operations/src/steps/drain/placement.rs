@@ -1,0 +1,305 @@
+//! Whether the pods of a node have another node to go to. Pure.
+//!
+//! These are the scheduler's usual filters (<https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>). Pod affinity,
+//! topology spread and preemption are left to the scheduler: a run checks afterwards that the pods are back.
+
+use super::capacity::{ResourceAmount, allocatable, resource_requests};
+use super::classify_pods::ignores_cordon;
+use super::takes_pods;
+use crate::facts::node;
+use crate::facts::node::selector::{label_of, selects_node};
+use crate::facts::volumes::ClaimedVolumes;
+use crate::facts::workloads::{has_finished, pod_label, workload_name};
+use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec};
+use kopsrun_cluster::kube::{Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints};
+use kube::core::{Selector, SelectorExt};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// They follow the node's cordon and its Ready condition, some seconds late.
+const STATE_TAINTS: [&str; 3] = [
+    "node.kubernetes.io/not-ready",
+    "node.kubernetes.io/unreachable",
+    "node.kubernetes.io/unschedulable",
+];
+
+/// A Ready pod that no other node can take.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StrandedPod {
+    pub(crate) workload: String,
+    /// `default/web-1 (node selector or affinity, taint)`
+    pub(crate) description: String,
+}
+
+struct CandidateNode<'a> {
+    node: &'a Node,
+    free: ResourceAmount,
+    pods: Vec<&'a Pod>,
+}
+
+/// The nodes of a cluster, with what runs on them.
+pub(crate) struct PodPlacement<'a> {
+    nodes: BTreeMap<&'a str, CandidateNode<'a>>,
+    volumes: &'a ClaimedVolumes,
+}
+
+impl<'a> PodPlacement<'a> {
+    pub(crate) fn new(nodes: &'a [Node], pods: &'a [Pod], volumes: &'a ClaimedVolumes) -> Self {
+        let empty = |node| CandidateNode {
+            node,
+            free: allocatable(node),
+            pods: Vec::new(),
+        };
+        let mut nodes = BTreeMap::from_iter(nodes.iter().map(|one| (node::name(one), empty(one))));
+        for pod in pods.iter().filter(|pod| !has_finished(pod)) {
+            if let Some(own) = node_of(pod).and_then(|name| nodes.get_mut(name)) {
+                own.free.subtract(resource_requests(pod));
+                own.pods.push(pod);
+            }
+        }
+        Self { nodes, volumes }
+    }
+
+    /// Places the largest first. A pod that isn't Ready now has nothing to lose. `returns`: the node `leaving` stays in the cluster.
+    pub(crate) fn find_stranded(
+        &self,
+        moving: &'a [Pod],
+        leaving: &str,
+        returns: bool,
+    ) -> Vec<StrandedPod> {
+        let moving = moving
+            .iter()
+            .filter(|pod| pod_is_ready(pod) && !(returns && ignores_cordon(pod)));
+        let mut moving = Vec::from_iter(moving.map(|pod| (pod, resource_requests(pod))));
+        moving
+            .sort_by(|(_, a), (_, b)| b.memory.total_cmp(&a.memory).then(b.cpu.total_cmp(&a.cpu)));
+        let (mut placed, mut stranded) = (Vec::<(&Pod, &Node)>::new(), Vec::new());
+        for (pod, needs) in moving {
+            let (Some(workload), Some(spec)) = (workload_name(pod), &pod.spec) else {
+                continue;
+            };
+            let taken = self.list_taken_domains(pod, leaving, &placed);
+            let mut reasons = BTreeSet::new();
+            let mut others = self.nodes.iter().filter(|(name, _)| **name != leaving);
+            let found = others.find(|(name, candidate)| {
+                let arrived = placed.iter().filter(|(_, at)| node::name(at) == **name);
+                let arrived = Vec::from_iter(arrived.map(|(pod, _)| *pod));
+                let is_taken =
+                    |(key, value): &(&str, &str)| label_of(candidate.node, key) == Some(value);
+                let why = (self.find_mismatch(pod, spec, candidate.node))
+                    .or(taken.iter().any(is_taken).then_some("pod anti-affinity"))
+                    .or_else(|| candidate.find_shortage(pod, needs, &arrived));
+                reasons.extend(why);
+                why.is_none()
+            });
+            if let Some((_, candidate)) = found {
+                placed.push((pod, candidate.node));
+                continue;
+            }
+            let why = Vec::from_iter(reasons).join(", ");
+            let why = if why.is_empty() {
+                "no other node"
+            } else {
+                &why
+            };
+            let description = format!("{} ({why})", pod_label(pod));
+            stranded.push(StrandedPod {
+                workload,
+                description,
+            });
+        }
+        stranded
+    }
+
+    fn find_mismatch(&self, pod: &Pod, spec: &PodSpec, node: &Node) -> Option<&'static str> {
+        let required = spec.affinity.as_ref().and_then(|all| {
+            let own = all.node_affinity.as_ref()?;
+            own.required_during_scheduling_ignored_during_execution
+                .as_ref()
+        });
+        let mut labels = spec.node_selector.iter().flatten();
+        if !self
+            .volumes
+            .list_affinities(pod)
+            .iter()
+            .all(|one| selects_node(one, node))
+        {
+            Some("its volume is bound to a node")
+        } else if !labels.all(|(key, value)| label_of(node, key) == Some(value))
+            || required.is_some_and(|one| !selects_node(one, node))
+        {
+            Some("node selector or affinity")
+        } else if !(takes_pods(node) || is_ready(node) && ignores_cordon(pod)) {
+            Some("NotReady or cordoned")
+        } else {
+            taints(node)
+                .iter()
+                .any(|taint| repels_pod(taint, spec))
+                .then_some("taint")
+        }
+    }
+
+    /// The labels of the nodes that the pod's anti-affinity rules out.
+    fn list_taken_domains(
+        &self,
+        pod: &'a Pod,
+        leaving: &str,
+        placed: &[(&'a Pod, &'a Node)],
+    ) -> BTreeSet<(&'a str, &'a str)> {
+        let terms = pod.spec.iter().filter_map(|spec| {
+            let own = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
+            own.required_during_scheduling_ignored_during_execution
+                .as_ref()
+        });
+        let mut taken = BTreeSet::new();
+        for term in terms.flatten() {
+            let Some(selector) = term
+                .label_selector
+                .clone()
+                .and_then(|one| Selector::try_from(one).ok())
+            else {
+                continue;
+            };
+            let others = self.nodes.iter().filter(|(name, _)| **name != leaving);
+            let running = others.flat_map(|(_, at)| at.pods.iter().map(|pod| (*pod, at.node)));
+            for (other, node) in running.chain(placed.iter().copied()) {
+                if is_in_scope(term, pod, other)
+                    && selector.matches(other.metadata.labels.as_ref().unwrap_or(&BTreeMap::new()))
+                {
+                    let key = term.topology_key.as_str();
+                    taken.extend(label_of(node, key).map(|value| (key, value)));
+                }
+            }
+        }
+        taken
+    }
+}
+
+impl CandidateNode<'_> {
+    /// `arrived`: the pods that were placed here before this one.
+    fn find_shortage(
+        &self,
+        pod: &Pod,
+        needs: ResourceAmount,
+        arrived: &[&Pod],
+    ) -> Option<&'static str> {
+        let mut free = self.free;
+        for other in arrived {
+            free.subtract(resource_requests(other));
+        }
+        let is_in_use = |port| {
+            let mut ports = self
+                .pods
+                .iter()
+                .chain(arrived)
+                .flat_map(|other| list_host_ports(other));
+            ports.any(|other| other == port)
+        };
+        if list_host_ports(pod).any(is_in_use) {
+            return Some("host port in use");
+        }
+        (!free.covers(needs)).then_some("resource requests")
+    }
+}
+
+fn is_in_scope(term: &PodAffinityTerm, pod: &Pod, other: &Pod) -> bool {
+    let namespace = other.metadata.namespace.as_ref();
+    match term.namespaces.as_deref() {
+        None | Some([]) => namespace == pod.metadata.namespace.as_ref(),
+        Some(listed) => namespace.is_some_and(|name| listed.contains(name)),
+    }
+}
+
+fn list_host_ports(pod: &Pod) -> impl Iterator<Item = (i32, Option<&str>, Option<&str>)> {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let ports = containers.flat_map(|one| one.ports.iter().flatten());
+    ports.filter_map(|one| {
+        Some((
+            one.host_port.filter(|port| *port > 0)?,
+            one.protocol.as_deref(),
+            one.host_ip.as_deref(),
+        ))
+    })
+}
+
+fn repels_pod(taint: &NodeTaint, spec: &PodSpec) -> bool {
+    let is_empty_or = |own: &Option<String>, other: &str| {
+        own.as_deref()
+            .is_none_or(|own| own.is_empty() || own == other)
+    };
+    let is_tolerated = spec.tolerations.iter().flatten().any(|one| {
+        is_empty_or(&one.key, &taint.key)
+            && is_empty_or(&one.effect, &taint.effect)
+            && (one.operator.as_deref() == Some("Exists")
+                || one.value.as_deref().unwrap_or_default() == taint.value)
+    });
+    taint.effect != "PreferNoSchedule"
+        && !STATE_TAINTS.contains(&taint.key.as_str())
+        && !is_tolerated
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::node::selector::HOSTNAME;
+    use crate::test_objects::{make_node, make_pod, make_volume, use_claim};
+    use serde_json::{Value, json};
+
+    /// Node a is drained. b has this spec, and a pod of each of `on_b`.
+    fn strand(on_a: &[Value], b: Value, on_b: &[Value]) -> String {
+        let nodes = [make_node("a", json!({})), make_node("b", b)];
+        let moving = Vec::from_iter(on_a.iter().map(|spec| make_pod("web", "a", spec.clone())));
+        let staying = on_b.iter().map(|spec| make_pod("web", "b", spec.clone()));
+        let all = Vec::from_iter(moving.iter().cloned().chain(staying));
+        let volumes = ClaimedVolumes::new(vec![make_volume(json!({}), (HOSTNAME, "a"))]);
+        let stranded = PodPlacement::new(&nodes, &all, &volumes).find_stranded(&moving, "a", true);
+        String::from_iter(
+            stranded
+                .iter()
+                .map(|one| one.description.replace("default/web-a ", "")),
+        )
+    }
+
+    #[test]
+    fn only_nodes_on_which_the_pod_may_run_count() {
+        let (plain, none) = (|| json!({}), &[]);
+        let tainted = || json!({ "taints": [{ "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" }] });
+        let tolerant = json!({ "tolerations": [{ "key": "node-role.kubernetes.io/control-plane", "operator": "Exists" }] });
+        assert_eq!(strand(&[plain()], plain(), none), "");
+        assert_eq!(strand(&[plain()], tainted(), none), "(taint)");
+        assert_eq!(strand(&[tolerant], tainted(), none), "");
+        assert_eq!(
+            strand(&[plain()], json!({ "unschedulable": true }), none),
+            "(NotReady or cordoned)"
+        );
+        assert_eq!(
+            strand(
+                &[json!({ "nodeSelector": { HOSTNAME: "a" } })],
+                plain(),
+                none
+            ),
+            "(node selector or affinity)"
+        );
+        assert_eq!(
+            strand(&[use_claim()], plain(), none),
+            "(its volume is bound to a node)"
+        );
+    }
+
+    #[test]
+    fn pods_that_are_there_or_have_moved_take_the_place() {
+        let term = json!({ "topologyKey": HOSTNAME, "labelSelector": { "matchLabels": { "app": "web" } } });
+        let apart = json!({ "affinity": { "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } } });
+        let port = json!({ "containers": [{ "name": "c", "ports": [{ "containerPort": 80, "hostPort": 80 }] }] });
+        let large = json!({ "containers": [{ "name": "c", "resources": { "requests": { "memory": "3Gi" } } }] });
+        for (spec, why) in [
+            (apart, "(pod anti-affinity)"),
+            (port, "(host port in use)"),
+            (large, "(resource requests)"),
+        ] {
+            let two = [spec.clone(), spec];
+            assert_eq!(strand(&two[..1], json!({}), &[]), "");
+            assert_eq!(strand(&two[..1], json!({}), &two[1..]), why);
+            assert_eq!(strand(&two, json!({}), &[]), why);
+        }
+    }
+}

@@ -1,0 +1,397 @@
+//! What the driver asks of the cluster itself, whatever the steps have said: before the first change, and after the last.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::first_answers::collect_answers;
+use crate::engine::intents::read_intent;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{PlanEffects, RunContext, StepFailure, groups};
+use crate::facts::controllers;
+use crate::facts::machine::read_machine;
+use crate::facts::node::{self, own_machine};
+use crate::facts::workloads::WorkloadSet;
+use crate::steps::drain::DOWNTIME_HINT;
+use futures::future::join_all;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::{KubeClient, is_ready};
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_journal::RunEnd;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The file of a run with its [`WorkloadBaseline`].
+const BASELINE: &str = "workloads.json";
+/// After so long, what an earlier try saw says nothing any more.
+const STALE: SignedDuration = SignedDuration::from_hours(24);
+/// How long the cluster may take after the last step to be as it was.
+const SETTLE: Duration = Duration::from_secs(180);
+const PAUSE: Duration = Duration::from_secs(1);
+/// The operation has connected to the hosts that it needs, so one that takes longer is down.
+const CONNECT: Duration = Duration::from_millis(500);
+const OPEN: Duration = Duration::from_secs(20);
+const AT_ONCE: usize = 64;
+const MOST_LINES: usize = 10;
+
+#[derive(Serialize, Deserialize)]
+struct WorkloadBaseline {
+    /// When the first try began.
+    since: Timestamp,
+    workloads: WorkloadSet,
+    /// Host and program of those that ran.
+    components: BTreeSet<(String, String)>,
+}
+
+/// This run is resumed, and has set out to change the cluster before.
+pub(crate) fn has_baseline(cx: &RunContext) -> bool {
+    cx.run.dir().join(BASELINE).exists()
+}
+
+/// What works in a cluster, at one moment.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ClusterHealth {
+    /// By name: whether it is Ready.
+    pub(crate) nodes: BTreeMap<String, bool>,
+    /// Host and program, of etcd and the control plane.
+    pub(crate) components: BTreeSet<(String, String)>,
+    /// Of scheduler and controller manager, those without a leader.
+    pub(crate) stalled: Vec<&'static str>,
+    pub(crate) workloads: WorkloadSet,
+}
+
+impl ClusterHealth {
+    /// A sentence for each thing that is worse than `before`, and that the plan has not announced.
+    pub(crate) fn find_regressions(&self, before: &Self, effects: &PlanEffects) -> Vec<String> {
+        let mut found = Vec::new();
+        for (name, was_ready) in &before.nodes {
+            match (self.nodes.get(name), effects.removed_nodes.contains(name)) {
+                (Some(_), true) => found.push(format!("{name} is still a node")),
+                (Some(false), false) if *was_ready => {
+                    found.push(format!("{name} was Ready, and is not"));
+                }
+                _ => {}
+            }
+        }
+        let stopped = before.components.difference(&self.components);
+        let stopped = stopped.filter(|(host, _)| !effects.retired_hosts.contains(host));
+        found.extend(stopped.map(|(host, program)| {
+            format!("{program} on {host} has stopped, or its host is unreachable")
+        }));
+        let stalled = self
+            .stalled
+            .iter()
+            .filter(|one| !before.stalled.contains(one));
+        found.extend(stalled.map(|program| controllers::describe_stalled(program).message));
+        let mut workloads = self.workloads.find_regressions(&before.workloads);
+        workloads.retain(|name, _| !effects.stranded_workloads.contains(name));
+        found.extend(workloads.into_values());
+        found
+    }
+}
+
+pub(crate) struct ClusterWatch<'a> {
+    cx: &'a RunContext,
+    kube: KubeClient,
+}
+
+/// Through the first of these hosts that answer.
+async fn open_kube(site: &ClusterSite, hosts: Vec<String>) -> Result<KubeClient, StepFailure> {
+    if site.kubeconfig.is_some() {
+        return node::open(site).await;
+    }
+    let questions = hosts.into_iter().map(|host| {
+        let site = site.clone();
+        async move { Some(Arc::new(site.host(&host).await.ok()?) as Arc<dyn HostAccess>) }
+    });
+    let accesses = collect_answers(Vec::from_iter(questions), CONNECT).await;
+    let opened = timeout(OPEN, KubeClient::open(accesses)).await;
+    Ok(opened.map_err(|_| StepFailure::new("no API server answers"))??)
+}
+
+impl<'a> ClusterWatch<'a> {
+    /// None: there is no Kubernetes, or it doesn't answer. An operation that needs it has refused already, and the others may be its repair.
+    pub(crate) async fn connect(cx: &'a RunContext) -> Option<Self> {
+        let kube = open_kube(&cx.site, groups::control_plane_hosts(&cx.site))
+            .await
+            .ok()?;
+        node::api::readiness_of(&kube)
+            .await
+            .is_ok()
+            .then_some(Self { cx, kube })
+    }
+
+    /// `hosts`: none for all of the inventory.
+    ///
+    /// # Errors
+    /// The address of one of them leads to another machine than that of its node.
+    pub(crate) async fn check_machines(
+        &self,
+        hosts: Option<Vec<String>>,
+    ) -> Result<(), StepFailure> {
+        let site = &self.cx.site;
+        let hosts = hosts.unwrap_or_else(|| groups::planes_and_workers(site).into_iter().collect());
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        let nodes = self.kube.nodes().await?;
+        let each = hosts.iter().map(async |host| {
+            let Some(own) = node::find(site, &nodes, host) else {
+                return Ok(());
+            };
+            // A node that is Ready has a machine, and that is worth waiting for.
+            let limit = if is_ready(own) { OPEN } else { CONNECT };
+            match site.host_within(host, limit).await {
+                Some(Ok(remote)) => {
+                    own_machine::check_machine(&self.kube, (own, &nodes), &remote).await
+                }
+                _ => Ok(()),
+            }
+        });
+        stream::iter(each).buffered(AT_ONCE).try_collect().await
+    }
+
+    /// Writes the workloads down, for the steps and for later tries of `command`.
+    ///
+    /// # Errors
+    /// The cluster can't be read, or the record can't be written. Nothing was changed then.
+    pub(crate) async fn record_baseline(
+        &self,
+        command: &str,
+        effects: &PlanEffects,
+    ) -> Result<ClusterHealth, OperationStop> {
+        let servers = groups::servers(&self.cx.site);
+        let mut health = self.read_health(&self.kube, &servers, CONNECT).await?;
+        let is_recent = |one: &WorkloadBaseline| Timestamp::now().duration_since(one.since) < STALE;
+        let earlier = self.cx.find_intent(&[command], BASELINE, |_| true)?;
+        let mut since = Timestamp::now();
+        if let Some((run, mut earlier)) = earlier.filter(|(_, one)| is_recent(one)) {
+            health.workloads.keep_better(&earlier.workloads);
+            since = earlier.since;
+            // Only for the same run, and for hosts that still are servers: others may have left the cluster meanwhile.
+            let is_server = |host: &String| health.components.iter().any(|(now, _)| now == host);
+            earlier
+                .components
+                .retain(|(host, _)| run.meta.id == self.cx.run.id() && is_server(host));
+            health.components.extend(earlier.components);
+        }
+        // A later try no longer sees the pods that the operator has given up.
+        let mut workloads = health.workloads.clone();
+        workloads.forget(&effects.stranded_workloads);
+        let components = health.components.clone();
+        let content = serde_json::json!(WorkloadBaseline {
+            since,
+            workloads,
+            components
+        });
+        self.cx
+            .run
+            .write_file(BASELINE, content.to_string().as_bytes())?;
+        Ok(health)
+    }
+
+    async fn read_health(
+        &self,
+        kube: &KubeClient,
+        servers: &[String],
+        patience: Duration,
+    ) -> Result<ClusterHealth, StepFailure> {
+        let components = servers.iter().map(async |host| {
+            let remote = self.cx.site.host_within(host, patience).await?.ok()?;
+            let machine = timeout(OPEN, read_machine(&remote)).await.ok()?.ok()?;
+            let kinds = ComponentKind::CONTROL_PLANE
+                .into_iter()
+                .chain([ComponentKind::Etcd]);
+            let running =
+                kinds.filter(|kind| machine.instances(*kind).any(|one| one.process.is_some()));
+            Some(Vec::from_iter(
+                running.map(|kind| (host.clone(), kind.program().to_owned())),
+            ))
+        });
+        let objects = async {
+            let nodes = kube.nodes().await?;
+            let workloads = WorkloadSet::read(kube, &nodes, None).await?;
+            Ok::<_, StepFailure>((nodes, workloads))
+        };
+        let stalled = controllers::find_stalled(kube, PAUSE * 3, self.cx.wait().uninterruptible());
+        let (components, objects, stalled) = tokio::join!(join_all(components), objects, stalled);
+        let (nodes, workloads) = objects?;
+        Ok(ClusterHealth {
+            nodes: nodes
+                .iter()
+                .map(|one| (node::name(one).to_owned(), is_ready(one)))
+                .collect(),
+            components: components.into_iter().flatten().flatten().collect(),
+            stalled: stalled?,
+            workloads,
+        })
+    }
+
+    /// What is worse than before, and the workloads that are short of pods for other reasons.
+    async fn compare_once(
+        &self,
+        before: &ClusterHealth,
+        effects: &PlanEffects,
+    ) -> (Vec<String>, Vec<String>) {
+        let read = async {
+            let mut planes = groups::control_plane_hosts(&self.cx.site);
+            planes.retain(|host| !effects.retired_hosts.contains(host));
+            planes.extend(effects.new_planes.iter().cloned());
+            // The first client may know only hosts that have left, and an old certificate.
+            let kube = open_kube(&self.cx.site, planes).await?;
+            let mut servers =
+                Vec::from_iter(before.components.iter().map(|(host, _)| host.clone()));
+            servers.dedup();
+            servers.retain(|host| !effects.retired_hosts.contains(host));
+            self.read_health(&kube, &servers, OPEN).await
+        };
+        match read.await {
+            Ok(now) => (
+                now.find_regressions(before, effects),
+                now.workloads.find_short().into_values().collect(),
+            ),
+            Err(why) => (vec![format!("Kubernetes can't be read: {why}")], Vec::new()),
+        }
+    }
+
+    /// The report, corrected by what the cluster shows.
+    pub(crate) async fn compare(
+        &self,
+        before: &ClusterHealth,
+        effects: &PlanEffects,
+        report: OperationReport,
+    ) -> OperationReport {
+        if report.end != RunEnd::Done {
+            if self.cx.stop.is_cancelled() {
+                return report;
+            }
+            // None of the plan's effects is promised now.
+            let effects = PlanEffects {
+                new_planes: effects.new_planes.clone(),
+                ..PlanEffects::default()
+            };
+            let (worse, _) = self.compare_once(before, &effects).await;
+            return report
+                .hints(shorten_list(worse).map(|line| format!("worse than before: {line}")));
+        }
+        let mut wait = self.cx.wait().begin("the cluster to be as it was");
+        let (worse, short) = loop {
+            let (worse, short) = self.compare_once(before, effects).await;
+            let Some(first) = worse.first().filter(|_| wait.duration() < SETTLE) else {
+                break (worse, short);
+            };
+            if wait.pause(PAUSE, first).await.is_err() {
+                break (worse, short);
+            }
+        };
+        report_outcome(report, worse, short)
+    }
+}
+
+/// `done`: the report of an operation whose steps are all done.
+pub(crate) fn report_outcome(
+    done: OperationReport,
+    worse: Vec<String>,
+    short: Vec<String>,
+) -> OperationReport {
+    if worse.is_empty() {
+        return done.hints(shorten_list(short));
+    }
+    let why = StepFailure::new("all steps are done, but the cluster is worse than before");
+    OperationReport::failed(why)
+        .hints(shorten_list(worse))
+        .hint("find the cause: kopsrun doctor")
+        .hints(done.next)
+}
+
+/// The hint is a line of [`report_outcome`] about a workload, which a later operation makes obsolete.
+pub(crate) fn is_about_workload(hint: &str) -> bool {
+    hint.contains(" pods Ready: ")
+}
+
+pub(crate) fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
+    let more = lines.len().saturating_sub(MOST_LINES);
+    lines.truncate(MOST_LINES);
+    lines
+        .into_iter()
+        .chain((more > 0).then(|| format!("and {more} more")))
+}
+
+/// Between two nodes: waits until these workloads are as Ready as before the run's first change.
+///
+/// # Errors
+/// One isn't after `limit`.
+pub(crate) async fn wait_for_workloads(
+    cx: &RunContext,
+    kube: &KubeClient,
+    names: &BTreeSet<String>,
+    limit: Duration,
+) -> Result<(), StepFailure> {
+    let baseline = read_intent::<WorkloadBaseline>(&cx.site, cx.run.id(), BASELINE)?;
+    let Some(baseline) = baseline.filter(|_| !names.is_empty()) else {
+        return Ok(());
+    };
+    let look = async || {
+        let read = async { WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await };
+        // An API server may restart meanwhile.
+        Ok(read.await.map_err(|why| why.message).and_then(|now| {
+            let mut worse = now.find_regressions(&baseline.workloads).into_iter();
+            worse
+                .find(|(name, _)| names.contains(name))
+                .map_or(Ok(()), |(_, why)| Err(why))
+        }))
+    };
+    let late = |why| {
+        StepFailure::new(format!(
+            "no further node is drained, because after {} s {why}",
+            limit.as_secs()
+        ))
+        .hint("find the cause: kopsrun doctor")
+        .hint(DOWNTIME_HINT)
+    };
+    cx.wait()
+        .until("the workloads", (PAUSE, limit), look, late)
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_the_plan_has_announced_may_be_missing() {
+        let before = ClusterHealth {
+            nodes: [
+                ("a".to_owned(), true),
+                ("b".to_owned(), true),
+                ("dead".to_owned(), false),
+            ]
+            .into(),
+            components: [("a".to_owned(), "kube-scheduler".to_owned())].into(),
+            ..ClusterHealth::default()
+        };
+        let mut now = before.clone();
+        now.components.clear();
+        now.nodes.insert("b".to_owned(), false);
+        assert_eq!(
+            now.find_regressions(&before, &PlanEffects::default()),
+            [
+                "b was Ready, and is not",
+                "kube-scheduler on a has stopped, or its host is unreachable"
+            ]
+        );
+        let removal = PlanEffects {
+            removed_nodes: vec!["a".to_owned()],
+            retired_hosts: vec!["a".to_owned()],
+            ..PlanEffects::default()
+        };
+        assert_eq!(
+            before.find_regressions(&before, &removal),
+            ["a is still a node"]
+        );
+        now.nodes = [("b".to_owned(), true)].into();
+        assert!(now.find_regressions(&before, &removal).is_empty());
+    }
+}

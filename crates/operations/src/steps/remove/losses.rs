@@ -1,0 +1,297 @@
+//! What the applications lose when a node leaves: pods without another node, and data that live on its machine.
+
+use super::{RemoveFacts, RemoveGoal, RemoveOptions};
+use crate::engine::{PlanEffects, StepFailure};
+use crate::facts::node::{self, selector::HOSTNAME};
+use crate::facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
+use crate::facts::workloads::pod_label;
+use crate::steps::drain::DOWNTIME_HINT;
+use crate::steps::drain::placement::{PodPlacement, StrandedPod};
+use crate::wording::list_some;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeLosses {
+    pub(super) stranded: Vec<StrandedPod>,
+    /// Empty for a drain.
+    pub(super) volumes: Vec<LocalVolume>,
+    /// Volumes that have a VolumeAttachment for the node.
+    pub(super) attachments: Vec<String>,
+    /// Of the evictions, a sentence each.
+    pub(super) side_effects: Vec<String>,
+    /// The hostPath volumes of DaemonSet pods. Every node has its own, so they need no consent.
+    pub(super) daemon_volumes: Vec<String>,
+    /// Those that are no part of Kubernetes.
+    pub(super) static_pods: Vec<String>,
+}
+
+fn is_of_kind(pod: &Pod, wanted: &str) -> bool {
+    controller(pod).is_some_and(|(kind, _)| kind == wanted)
+}
+
+/// Directories with data of pods that may have run on this machine, also of those that an earlier drain has moved away.
+pub(super) async fn find_left_behind(
+    remote: &RemoteHost,
+    pods: &[Pod],
+    volumes: &ClaimedVolumes,
+) -> Result<Vec<LocalVolume>, StepFailure> {
+    let movable = pods
+        .iter()
+        .filter(|pod| !is_of_kind(pod, "DaemonSet") && !is_of_kind(pod, "Node"));
+    let mut candidates = volumes.list_unpinned(&Vec::from_iter(movable));
+    // No other word may reach `find`, which would take it for an expression.
+    candidates.retain(|(path, _)| path.starts_with('/'));
+    if candidates.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut argv = vec!["find", "-H"];
+    argv.extend(candidates.iter().map(|(path, _)| *path));
+    argv.extend([
+        "-maxdepth",
+        "0",
+        "-type",
+        "d",
+        "!",
+        "-empty",
+        "-printf",
+        "=%p\\n",
+    ]);
+    let found = remote.query(&argv).await?.output;
+    let found = Vec::from_iter(found.lines().filter_map(|line| line.strip_prefix('=')));
+    candidates.retain(|(path, _)| found.contains(path));
+    Ok(candidates.into_iter().map(|(_, volume)| volume).collect())
+}
+
+/// Under this name, with the labels, taints and size of `like`.
+fn rename_node(like: Option<&Node>, name: &str) -> Node {
+    let mut node = like.cloned().unwrap_or_default();
+    node.metadata.name = Some(name.to_owned());
+    (node.metadata.labels.get_or_insert_default()).insert(HOSTNAME.to_owned(), name.to_lowercase());
+    node.spec.get_or_insert_default().unschedulable = None;
+    node
+}
+
+impl NodeLosses {
+    /// `evicted`: the pods that leave the node `name`.
+    pub(super) fn find(
+        options: &RemoveOptions,
+        name: &str,
+        (nodes, pods, volumes): (&[Node], &[Pod], &ClaimedVolumes),
+        evicted: &[Pod],
+    ) -> Self {
+        let own = nodes.iter().find(|one| node::name(one) == name);
+        let mut afterwards = nodes.to_vec();
+        let has_joined = |host: &&String| {
+            nodes
+                .iter()
+                .any(|one| node::name(one).eq_ignore_ascii_case(host))
+        };
+        let successor = options.successor.as_ref().filter(|host| !has_joined(host));
+        afterwards.extend(successor.map(|host| rename_node(own, host)));
+        let placement = PodPlacement::new(&afterwards, pods, volumes);
+        let mut found = Self {
+            stranded: placement.find_stranded(evicted, name, options.goal == RemoveGoal::Drain),
+            ..Self::default()
+        };
+        if options.goal == RemoveGoal::Remove {
+            // An earlier run may have deleted the node.
+            let own = own.cloned().unwrap_or_else(|| rename_node(None, name));
+            found.volumes = volumes.find_local(&own, nodes, evicted);
+            let is_of_system = |pod: &Pod| {
+                let class = pod
+                    .spec
+                    .as_ref()
+                    .and_then(|spec| spec.priority_class_name.as_deref());
+                pod.metadata.namespace.as_deref() == Some("kube-system")
+                    || class == Some("system-node-critical")
+            };
+            let mut staying = Vec::from_iter(
+                pods.iter()
+                    .filter(|pod| node_of(pod) == Some(name) && !is_of_system(pod)),
+            );
+            staying.retain(|pod| is_of_kind(pod, "DaemonSet") || is_of_kind(pod, "Node"));
+            found.daemon_volumes = Vec::from_iter(
+                list_host_paths(&staying)
+                    .into_iter()
+                    .map(|(_, one)| one.description),
+            );
+            staying.retain(|pod| is_of_kind(pod, "Node"));
+            found.static_pods = staying.into_iter().map(pod_label).collect();
+        }
+        found
+    }
+
+    /// Their pods run elsewhere, so they keep their claims and have to stay Ready.
+    pub(super) fn add_volumes(&mut self, left_behind: Vec<LocalVolume>) {
+        let name = |volume: &LocalVolume| volume.description.split(" (").next().map(str::to_owned);
+        for volume in left_behind {
+            if !self
+                .volumes
+                .iter()
+                .any(|known| name(known) == name(&volume))
+            {
+                self.volumes.push(LocalVolume {
+                    claim: None,
+                    workloads: Default::default(),
+                    ..volume
+                });
+            }
+        }
+    }
+
+    fn list_volumes(&self) -> String {
+        list_some(self.volumes.iter().map(|one| &one.description))
+    }
+}
+
+/// The node comes back under its name.
+fn comes_back(options: &RemoveOptions) -> bool {
+    options.replaced && options.successor.is_none()
+}
+
+impl RemoveFacts {
+    /// The machine's disks leave the cluster, or are lost already.
+    fn loses_disks(&self, options: &RemoveOptions) -> bool {
+        !comes_back(options) || self.machine_is_gone()
+    }
+
+    /// Those that stay Pending for another reason than their volume.
+    fn list_stranded(&self, options: &RemoveOptions) -> Vec<&StrandedPod> {
+        let loses_data = |pod: &StrandedPod| {
+            self.loses_disks(options)
+                && self
+                    .at_stake
+                    .volumes
+                    .iter()
+                    .any(|one| one.workloads.contains(&pod.workload))
+        };
+        self.at_stake
+            .stranded
+            .iter()
+            .filter(|pod| !loses_data(pod))
+            .collect()
+    }
+
+    /// What is lost already needs no consent. A machine that is only powered off, or has another address, still has its disks.
+    pub(super) fn check_losses(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
+        let (node, at_stake) = (&self.node, &self.at_stake);
+        let has_disks = self.there && (!self.other_machine || self.former_address.is_some());
+        if !at_stake.volumes.is_empty()
+            && self.loses_disks(options)
+            && has_disks
+            && !options.abandon_volumes
+        {
+            return Err(StepFailure::new(format!(
+                "these volumes have their data on the machine of {node}, which leaves the cluster: {}",
+                at_stake.list_volumes()
+            ))
+            .hint("copy the data that you need; then, to give the volumes up: --abandon-volumes"));
+        }
+        let stranded = self.list_stranded(options);
+        if stranded.is_empty()
+            || comes_back(options)
+            || self.machine_is_gone()
+            || options.drain.allow_downtime
+        {
+            return Ok(());
+        }
+        Err(StepFailure::new(format!(
+            "no other node can take these pods of {node}: {}",
+            list_some(stranded.iter().map(|one| &one.description))
+        ))
+        .hint("add or uncordon a node that they can run on; to check the nodes: kopsrun status")
+        .hint(DOWNTIME_HINT))
+    }
+
+    pub(super) fn describe_losses(&self, options: &RemoveOptions) -> Vec<String> {
+        let (node, at_stake, mut notes) = (&self.node, &self.at_stake, Vec::new());
+        let stranded = self.list_stranded(options);
+        if !stranded.is_empty() {
+            let until = if comes_back(options) {
+                " until the node is back"
+            } else {
+                ""
+            };
+            notes.push(format!(
+                "DOWNTIME: no other node can take these pods, so they are Pending{until}: {}",
+                list_some(stranded.iter().map(|one| &one.description))
+            ));
+        }
+        if !at_stake.volumes.is_empty() {
+            let fate = if self.loses_disks(options) {
+                format!("LOST: the data of these volumes, which are on the old machine of {node}")
+            } else {
+                format!("these volumes keep their data on the machine of {node}")
+            };
+            notes.push(format!("{fate}: {}", at_stake.list_volumes()));
+        }
+        notes.extend(at_stake.side_effects.iter().cloned());
+        if !at_stake.daemon_volumes.is_empty() && self.loses_disks(options) {
+            notes.push(format!(
+                "LOST with the machine: what DaemonSet and static pods keep in {}",
+                list_some(&at_stake.daemon_volumes)
+            ));
+        }
+        if !at_stake.static_pods.is_empty() {
+            notes.push(format!("these static pods end with the node, and kubeadm reset deletes their manifests: {}", list_some(&at_stake.static_pods)));
+        }
+        if !at_stake.attachments.is_empty() {
+            notes.push(format!(
+                "volumes attached to {node}: {}",
+                list_some(&at_stake.attachments)
+            ));
+        }
+        notes
+    }
+
+    pub(super) fn list_effects(&self, options: &RemoveOptions) -> PlanEffects {
+        let (node, at_stake, mut effects) = (&self.node, &self.at_stake, PlanEffects::default());
+        if !comes_back(options) {
+            effects.stranded_workloads = at_stake
+                .stranded
+                .iter()
+                .map(|one| one.workload.clone())
+                .collect();
+        }
+        if options.goal == RemoveGoal::Drain {
+            return effects;
+        }
+        if !comes_back(options) {
+            effects.removed_nodes.push(node.clone());
+            effects.retired_hosts.push(options.node.clone());
+        }
+        for volume in at_stake
+            .volumes
+            .iter()
+            .filter(|_| self.loses_disks(options))
+        {
+            effects
+                .stranded_workloads
+                .extend(volume.workloads.iter().cloned());
+            let again = volume.claim.iter().map(|(namespace, name)| {
+                format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods")
+            });
+            let (what, again) = (&volume.description, String::from_iter(again));
+            effects.left_to_do.push(format!(
+                "{what} has lost its data: restore that from the application's backup{again}"
+            ));
+        }
+        if self.machine_is_gone() && !at_stake.attachments.is_empty() {
+            effects.left_to_do.push(format!(
+                "check that {} got detached from the old machine: kubectl get volumeattachment",
+                list_some(&at_stake.attachments)
+            ));
+        }
+        if self.unreachable.is_some() || self.former_address.is_some() {
+            effects.left_to_do.push(advise_wiping(node));
+        }
+        effects
+    }
+}
+
+pub(crate) fn advise_wiping(host: &str) -> String {
+    format!(
+        "wipe the old machine of {host} before it is powered on again: it still has its credentials, and would rejoin the cluster"
+    )
+}
