@@ -152,6 +152,8 @@ fn begin(
 
 /// The file of a run that says where the set is that it has taken.
 pub(super) const TAKEN: &str = "set";
+/// A file of the run. It is there when all stores have the set, and its snapshot can be restored, even if some hosts are missing.
+pub(super) const USABLE: &str = "set-is-usable";
 
 /// Copy the new set into the stores, and write the end into the record. A set that lacks nodes or keys, or isn't in every store, is
 /// a failure that leaves something.
@@ -199,7 +201,13 @@ async fn finish(
             if set.manifest.lacks_keys() {
                 next.push("include the control-plane nodes, or name their encryption configuration: kopsrun backup create --path FILE".to_owned());
             }
-            if missing.is_empty() && everywhere && !set.manifest.lacks_keys() {
+            let is_usable = everywhere && !set.manifest.lacks_keys();
+            if is_usable {
+                record
+                    .write_file(USABLE, b"")
+                    .map_err(run_record::unwritable)?;
+            }
+            if missing.is_empty() && is_usable {
                 (RunEnd::Done, 0, message)
             } else {
                 (RunEnd::Failed, ExitKind::Failed.code(), message)

@@ -6,7 +6,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::run_record;
 use crate::cli::shared_args::RecordArgs;
-use crate::commands::backup::TAKEN;
+use crate::commands::backup::{TAKEN, USABLE};
 use crate::journal;
 use crate::operations::tools::backup::schedule::{JobHistory, ScheduledJob, metrics};
 use host::files::put;
@@ -54,6 +54,10 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
     write_metrics(&job, &history)?;
     match result {
         Ok(()) => {
+            if !history.missing_hosts.is_empty() {
+                let hosts = history.missing_hosts.join(", ");
+                context.print(&format!("{name} took a snapshot, but the set lacks the files of {hosts}; no old set was pruned\n"))?;
+            }
             if let Some(url) = &job.ping {
                 ping(url)?;
             }
@@ -115,9 +119,18 @@ fn run_commands(
     let snapshot = set.manifest.snapshot.as_ref();
     history.revision = snapshot.map_or(0, |s| s.summary.revision);
     history.set = Some(set.manifest.set.clone());
-    if !set.manifest.missing.is_empty() {
-        return taken;
-    }
+    history.missing_hosts = set
+        .manifest
+        .missing
+        .iter()
+        .map(|one| one.node.clone())
+        .collect();
+    // A host that is down is just when the snapshot is needed.
+    let run = history
+        .started
+        .and_then(|then| own_run_since(then, context));
+    let is_usable = run.is_some_and(|(root, id)| root.join(id).join(USABLE).exists());
+    let taken = if is_usable { Ok(()) } else { taken };
     history.succeeded = Some(set.manifest.taken);
     // A store that failed makes the run fail; the set is there all the same, and worth a proof.
     if let Some(words) = &job.drill {
@@ -127,8 +140,8 @@ fn run_commands(
     }
     taken?;
     job_key::check_key(job, context).map_err(|why| (ExitKind::Failed.code(), why))?;
-    // Old ones go only after a new one was taken, and proven where that was asked for.
-    if let Some(words) = &job.prune {
+    // Old ones go only after a new one was taken, and proven where that was asked for. They may have the last files of a missing host.
+    if let Some(words) = job.prune.as_ref().filter(|_| !set.manifest.partial()) {
         command(words)?;
     }
     Ok(())

@@ -281,10 +281,7 @@ fn try_and_install(
     if let Some(file) = &harmless.metrics {
         let _never_written = std::fs::remove_file(file);
     }
-    // A node that is down today is no reason to have no backups.
-    let is_partial =
-        history.set != earlier_history.set && history.succeeded == earlier_history.succeeded;
-    if !has_worked? && !is_partial {
+    if !has_worked? {
         let why = if history.started == earlier_history.started {
             "it did not start, or the installed job was running"
         } else if history.failures == 0 {
@@ -314,14 +311,10 @@ fn try_and_install(
         "{} is installed; its first run took {set}\n",
         timer.name
     ))?;
-    if is_partial {
+    if !history.missing_hosts.is_empty() {
         context.print(&format!("{}\n", jobs.read_overview(job).describe()))?;
     }
-    Ok(if is_partial {
-        ExitKind::Failed.code()
-    } else {
-        0
-    })
+    Ok(0)
 }
 
 fn file_failure(path: &Path, error: &std::io::Error) -> CliFailure {

@@ -106,6 +106,9 @@ pub struct JobHistory {
     pub size: u64,
     pub revision: i64,
     pub message: String,
+    /// Hosts whose files the last set lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_hosts: Vec<String>,
 }
 
 impl JobDirectory {
@@ -210,7 +213,7 @@ impl JobDirectory {
 /// The history as node_exporter's textfile collector reads it.
 pub fn metrics(name: &str, history: &JobHistory) -> String {
     let time = |at: Option<Timestamp>| at.map_or(0.0, |at| at.as_second() as f64);
-    let all: [(&str, &str, f64); 7] = [
+    let all: [(&str, &str, f64); 8] = [
         (
             "last_success_timestamp_seconds",
             "When a backup set was last taken",
@@ -245,6 +248,11 @@ pub fn metrics(name: &str, history: &JobHistory) -> String {
             "set_revision",
             "etcd revision in the last backup set",
             history.revision as f64,
+        ),
+        (
+            "set_missing_hosts",
+            "Hosts whose files the last backup set lacks",
+            history.missing_hosts.len() as f64,
         ),
     ];
     all.iter()

@@ -16,6 +16,9 @@ pub struct JobOverview {
     pub last_run: Option<Timestamp>,
     /// Why the last run failed.
     pub last_error: Option<String>,
+    /// Hosts whose files the last set lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_hosts: Vec<String>,
 }
 
 impl JobOverview {
@@ -28,6 +31,13 @@ impl JobOverview {
         match (&self.last_error, self.last_run) {
             (Some(why), _) => format!("{}: the last run failed: {why}; {next}", self.name),
             (None, None) => format!("{}: has never run; {next}", self.name),
+            (None, Some(_)) if !self.missing_hosts.is_empty() => {
+                let hosts = crate::wording::list_some(&self.missing_hosts);
+                format!(
+                    "{}: the last set lacks the files of {hosts}, so no old set is pruned; {next}",
+                    self.name
+                )
+            }
             (None, Some(_)) => format!("{}: {next}", self.name),
         }
     }
@@ -42,6 +52,7 @@ impl JobDirectory {
             next_run: read_next_run(&timer),
             last_run: history.started,
             last_error: (history.failures > 0).then_some(history.message),
+            missing_hosts: history.missing_hosts,
         }
     }
 
