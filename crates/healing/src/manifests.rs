@@ -31,7 +31,7 @@ pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
         json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": meta }),
         json!({ "apiVersion": rbac, "kind": "ClusterRole", "metadata": whole, "rules": cluster_rules(settings) }),
         json!({ "apiVersion": rbac, "kind": "ClusterRoleBinding", "metadata": whole, "roleRef": role("ClusterRole"), "subjects": subject }),
-        json!({ "apiVersion": rbac, "kind": "Role", "metadata": meta, "rules": own_rules() }),
+        json!({ "apiVersion": rbac, "kind": "Role", "metadata": meta, "rules": own_rules(settings) }),
         json!({ "apiVersion": rbac, "kind": "RoleBinding", "metadata": meta, "roleRef": role("Role"), "subjects": subject }),
         // Whoever knows the URL of a receiver may write there.
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": object_meta(&meta, "settings"), "stringData": { "heal.yml": wanted.settings } }),
@@ -114,19 +114,31 @@ fn cluster_rules(settings: &HealSettings) -> Vec<Value> {
     }
     if acts && drains {
         all.push(rule("", &["pods/eviction"], &["create"]));
+        let mut leaders = rule("coordination.k8s.io", &["leases"], &["get"]);
+        leaders["resourceNames"] = json!(kopsrun_operations::facts::controllers::LEASES);
+        all.push(leaders);
         all.push(rule("policy", &["poddisruptionbudgets"], &["list"]));
     }
     all
 }
 
 /// Its lease and its ledger. Kubernetes can't bind the right to create to a name.
-fn own_rules() -> Vec<Value> {
-    let one = |group: &str, resource: &str| {
+fn own_rules(settings: &HealSettings) -> Vec<Value> {
+    let one = |group: &str, resource: &str, name: &str| {
         let mut own = rule(group, &[resource], &["get", "update"]);
-        own["resourceNames"] = json!([NAME]);
+        own["resourceNames"] = json!([name]);
         [own, rule(group, &[resource], &["create"])]
     };
-    [one("coordination.k8s.io", "leases"), one("", "configmaps")].concat()
+    let lease = if settings.mode == HealMode::Act {
+        NAME
+    } else {
+        crate::state_store::PLAN_LEASE
+    };
+    [
+        one("coordination.k8s.io", "leases", lease),
+        one("", "configmaps", NAME),
+    ]
+    .concat()
 }
 
 fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -> Value {

@@ -3,8 +3,8 @@
 use super::environment::HealingEvent;
 use super::notify::{AuditLog, CheckHealth, FleetMetrics, HealingMetrics, NodeMetrics, Notifier};
 use super::policy::{
-    ActionResult, CheckResult, Diagnosis, Evaluation, HealingAction, IncidentPhase, NextAction,
-    NodeIncident, NodeObservation,
+    ActionResult, CheckResult, Diagnosis, Evaluation, HealingAction, IncidentPhase, MISSED_FOR,
+    NextAction, NodeIncident, NodeObservation,
 };
 use super::replay::NodeSnapshot;
 use super::settings::{HealSettings, NotifyOccasion, StepKind};
@@ -141,14 +141,23 @@ impl Reporter {
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);
             }
             // Where something has to be taken back, the end of that is the news.
-            if let (NextAction::Forget, Diagnosis::Well, Some(record)) =
-                (&decision.next_action, &decision.verdict, records.get(node))
-            {
-                self.notifier.send_news(
-                    NotifyOccasion::Recovered,
-                    node,
-                    "the node is healthy again",
-                    record.since,
+            if let (NextAction::Forget, Some(record)) = (&decision.next_action, records.get(node)) {
+                let is_recent = jiff::Timestamp::now().duration_since(record.since) < MISSED_FOR;
+                let text = match decision.verdict {
+                    Diagnosis::Well => Some("the node is healthy again"),
+                    Diagnosis::Gone if record.replaced && is_recent => {
+                        Some("a healthy node has taken its place")
+                    }
+                    _ => None,
+                };
+                if let Some(text) = text {
+                    self.notifier
+                        .send_news(NotifyOccasion::Recovered, node, text, record.since);
+                }
+            }
+            if record.is_some_and(|record| record.phase == IncidentPhase::Vetoed) {
+                summary = format!(
+                    "{summary}; somebody uncordoned the node, so it is left alone until it was healthy once"
                 );
             }
             if let Some(IncidentPhase::NeedsHuman { why }) = record.map(|record| &record.phase) {
@@ -245,6 +254,7 @@ impl Reporter {
             ActionResult::Done => ("done", format!("{what}: done")),
             ActionResult::Replaced => ("done", format!("{what}: the machine was replaced")),
             ActionResult::Failed(why) => ("failed", format!("{what}: failed: {why}")),
+            ActionResult::Deferred(why) => ("deferred", format!("{what}: deferred: {why}")),
             ActionResult::GivenUp(why) => ("given-up", format!("{what}: aborted: {why}")),
             ActionResult::Vetoed => (
                 "vetoed",
@@ -255,7 +265,9 @@ impl Reporter {
         self.log_and_record_event(nodes, node, "HealEnded", &text, result != "done");
         self.write(&json!({ "ended": what, "node": node, "result": result, "text": text }));
         let occasion = match act {
-            HealingAction::Undo => NotifyOccasion::Recovered,
+            HealingAction::Undo if record.phase != IncidentPhase::Vetoed => {
+                NotifyOccasion::Recovered
+            }
             _ => NotifyOccasion::Acted,
         };
         self.notifier.send_news(occasion, node, &text, record.since);

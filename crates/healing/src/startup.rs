@@ -12,11 +12,13 @@ use super::probes::NodeProber;
 use super::reconciler::Reconciler;
 use super::remediation::{Remediator, SpawnCommand};
 use super::reporter::Reporter;
-use super::settings::{ElectionBackendKind, HealSettings, NotifySettings, ReceiverSettings};
-use super::state_store::{HealingStateStore, NAME};
+use super::settings::{
+    ElectionBackendKind, HealMode, HealSettings, NotifySettings, ReceiverSettings,
+};
+use super::state_store::{HealingStateStore, NAME, PLAN_LEASE};
 use futures::FutureExt;
 use kopsrun_cluster::kube::{EventRecorder, KubeClient};
-use kopsrun_journal::LockHolder;
+use kopsrun_journal::{LockHolder, RunMeta};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::facts::etcd::status;
 use kopsrun_safe_types::secret::Secret;
@@ -31,8 +33,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Alertmanager repeats what is firing every four hours by default.
 const ALERTS: Duration = Duration::from_hours(5);
-/// The key of the leader in etcd.
-const LEADER: &str = "/kopsrun/heal/leader";
 
 /// What the daemon is made of, besides its settings.
 pub struct HealerDependencies {
@@ -197,19 +197,28 @@ async fn log_leader_changes(leader_status: &LeaderStatus) {
 fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
     let who = format!("{}@{}", parts.holder.user, parts.holder.host);
     let alone = parts.plan_only || parts.own.is_some();
+    let (lease, suffix) = match settings.mode {
+        HealMode::Act => (NAME, ""),
+        HealMode::Plan => (PLAN_LEASE, "-plan"),
+    };
     match settings.election {
         ElectionBackendKind::Kubernetes if !alone => {
             let store = KubeLease {
                 kube: parts.kube.clone(),
                 namespace: settings.namespace.clone(),
-                name: NAME.to_owned(),
+                name: lease.to_owned(),
             };
             Candidacy::kubernetes(Arc::new(store), &who, LeaseTiming::default())
         }
         ElectionBackendKind::Etcd if !alone => {
             let site = parts.site.clone();
             let open = move || status::connect_shared(site.clone()).boxed();
-            Candidacy::etcd(Arc::new(open), LEADER, &who, LeaseTiming::default())
+            Candidacy::etcd(
+                Arc::new(open),
+                &format!("/kopsrun/heal{suffix}/leader"),
+                &who,
+                LeaseTiming::default(),
+            )
         }
         _ => {
             // Each node has an agent of its own, and a plan disturbs nobody.
@@ -217,7 +226,7 @@ fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
             let name = if parts.plan_only {
                 format!("heal-plan-{}", std::process::id())
             } else {
-                format!("heal-{of}")
+                format!("heal{suffix}-{of}")
             };
             Candidacy::local(parts.site.locks.clone(), name, parts.holder.clone())
         }
@@ -271,7 +280,10 @@ pub async fn start_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, 
             to,
         });
     }
-    Ok(Arc::new(Notifier::start(subscriptions)))
+    Ok(Arc::new(Notifier::start(
+        subscriptions,
+        RunMeta::new("heal", &[], Vec::new()).host,
+    )))
 }
 
 /// What a file holds, without the line break at its end.

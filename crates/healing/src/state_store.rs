@@ -14,6 +14,8 @@ pub const ANNOTATION: &str = "heal.kopsrun.io/state";
 pub const MARK: &str = "healing";
 /// The ConfigMap, and the lease of the leader.
 pub const NAME: &str = "kopsrun-heal";
+/// The lease of the daemons with `mode: plan`. They elect their own leader, so that none of them keeps the others from acting.
+pub const PLAN_LEASE: &str = "kopsrun-heal-plan";
 const KEY: &str = "ledger";
 /// Kubelets write their nodes all the time, and every write in between makes ours void.
 const TRIES: usize = 8;
@@ -63,7 +65,13 @@ impl HealingStateStore {
             all.map_err(store_error)?,
             lease.map_err(store_error)?,
         );
-        let leader = lease.and_then(|lease| lease.spec?.holder_identity);
+        // A daemon that was killed stays in the Lease. The clocks may differ a little.
+        let leader = lease.and_then(|lease| {
+            let spec = lease.spec?;
+            let age = Timestamp::now().duration_since(spec.renew_time?.0);
+            spec.holder_identity
+                .filter(|_| age < jiff::SignedDuration::from_mins(2))
+        });
         Ok(HealingStatus {
             leader: leader.filter(|name| !name.is_empty()),
             incidents: records(&all, &fleet_state),
@@ -158,6 +166,8 @@ impl HealingStateStore {
     async fn drop_copy(&self, name: &str, after: Option<&NodeIncident>) -> Result<(), String> {
         let goes_on =
             after.is_some_and(|record| matches!(record.phase, IncidentPhase::Acting { .. }));
+        // The cloud's controller may delete the old node at any moment, and the new one has no note.
+        let may_vanish = after.is_some_and(|record| record.replaced);
         let change = |fleet_state: &mut FleetState| {
             if after.is_none() {
                 // A person has asked for this incident, and not for the next.
@@ -169,7 +179,7 @@ impl HealingStateStore {
             if goes_on && slot.ticket.is_some() {
                 slot.record = after.cloned();
             } else {
-                (slot.record, slot.ticket) = (None, None);
+                (slot.record, slot.ticket) = (after.filter(|_| may_vanish).cloned(), None);
             }
         };
         self.update(change).await

@@ -21,6 +21,8 @@ use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 use std::sync::{Mutex, PoisonError};
 
+const NOBODY_ACTS: &str = "no daemon with `mode: act` holds the Kubernetes Lease";
+
 #[derive(Debug, Args)]
 struct FleetArgs {
     /// Namespace of the Lease and the ConfigMap that healing uses
@@ -89,13 +91,13 @@ fn scope(node: Option<&String>, rule: Option<&String>) -> Option<PauseScope> {
     node.map(|node| PauseScope::Node(node.clone())).or(rule)
 }
 
-/// Changes the ledger, where `node` is one of the cluster.
+/// Changes the ledger, where `node` is one of the cluster. Returns how healing stands then.
 fn change(
     fleet: &FleetArgs,
     node: Option<&String>,
     context: &CommandContext,
     change: impl Fn(&mut FleetState) + Send + Sync,
-) -> Result<(), CliFailure> {
+) -> Result<Found, CliFailure> {
     let site = fleet.operation.site_or_none(context)?;
     block_on(context, async {
         let healing_store = HealingStateStore {
@@ -116,10 +118,9 @@ fn change(
                 );
             }
         }
-        healing_store
-            .update(change)
-            .await
-            .map_err(|why| CliFailure::new(ExitKind::Failed, why))
+        let failed = |why| CliFailure::new(ExitKind::Failed, why);
+        healing_store.update(change).await.map_err(failed)?;
+        healing_store.fleet().await.map_err(failed)
     })
 }
 
@@ -135,10 +136,21 @@ pub(super) fn pause(args: &PauseArgs, context: &CommandContext) -> Result<u8, Cl
         why: args.message.clone(),
         by: run_record::user(context),
     };
-    change(&args.fleet, args.node.as_ref(), context, |fleet_state| {
+    let found = change(&args.fleet, args.node.as_ref(), context, |fleet_state| {
         fleet_state.pause(&pause);
     })?;
     context.print(&format!("{}\n", describe_pause(&pause)))?;
+    for (node, record) in &found.incidents {
+        if let IncidentPhase::Acting { step } = record.phase
+            && pause.covers(node, &record.rule)
+        {
+            context.print(&format!(
+                "note: step {} of rule {} is under way on {node}. A reboot, a playbook, a reprovisioning or a cloud's order that has started can't be stopped.\n",
+                step + 1,
+                record.rule
+            ))?;
+        }
+    }
     Ok(0)
 }
 
@@ -186,7 +198,7 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
         by: run_record::user(context),
         at: Timestamp::now(),
     };
-    change(&args.fleet, Some(&args.node), context, |fleet_state| {
+    let found = change(&args.fleet, Some(&args.node), context, |fleet_state| {
         fleet_state.requests.insert(args.node.clone(), wish.clone());
     })?;
     let node = &args.node;
@@ -198,6 +210,12 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
     context.print(&format!(
         "Healing of {node} is requested. The daemon starts it in its next reconcile loop.\nPauses, etcd quorum and `brake` still apply. The request expires in ten minutes.\n{unless}"
     ))?;
+    if let Some(why) = found.held.get(node) {
+        context.print(&format!("note: {node} is held back now: {why}\n"))?;
+    }
+    if found.leader.is_none() {
+        context.print(&format!("note: {NOBODY_ACTS}\n"))?;
+    }
     Ok(0)
 }
 
@@ -224,10 +242,7 @@ fn draw(found: &Found, now: Timestamp) -> ReportText {
     let mut report = ReportText::default();
     let (tone, leader) = match &found.leader {
         Some(leader) => (LineTone::Plain, leader.as_str()),
-        None => (
-            LineTone::ATTENTION,
-            "none (no daemon holds the Kubernetes Lease)",
-        ),
+        None => (LineTone::ATTENTION, NOBODY_ACTS),
     };
     report.field("leader", tone, leader);
     for pause in found.pauses.iter().filter(|pause| pause.is_valid(now)) {
@@ -300,6 +315,7 @@ mod tests {
             boot: None,
             well: None,
             asked: false,
+            replaced: false,
         };
         let found = Found {
             held: Default::default(),

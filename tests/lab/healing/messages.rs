@@ -67,7 +67,7 @@ fn an_outage_is_announced_and_a_broken_node_is_set_up_again() {
     let (lab, inbox) = (&cluster.0, MessageInbox::start(&cluster));
     lab.sh("node1", "systemctl stop kube-apiserver");
     let daemon = HealDaemon::start(&cluster, "messages", &format!("{SETTINGS}{NOTIFY}"));
-    inbox.wait_for("cluster: no API server is reachable");
+    inbox.wait_for("reaches no API server, so it heals no node");
     lab.sh("node1", "systemctl start kube-apiserver");
     inbox.wait_for("cluster: resolved");
     daemon.until_said("this daemon is now the leader");

@@ -3,6 +3,7 @@
 
 mod causes;
 mod kubeadm;
+mod last_word;
 mod messages;
 mod monitoring;
 mod others;

@@ -35,6 +35,8 @@ enum OutageDuty {
 }
 
 pub struct Notifier {
+    /// Where this daemon runs.
+    host: String,
     subscriptions: Vec<Subscription>,
     outage: Mutex<OutageDuty>,
     /// Alerts that are firing: of what, about whom.
@@ -44,7 +46,7 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    pub fn start(subscriptions: Vec<Subscription>) -> Self {
+    pub fn start(subscriptions: Vec<Subscription>, host: String) -> Self {
         let mut senders = JoinSet::new();
         for to in subscriptions.iter().map(|one| one.to.clone()) {
             senders.spawn(async move {
@@ -55,6 +57,7 @@ impl Notifier {
             });
         }
         Self {
+            host,
             subscriptions,
             outage: Mutex::new(OutageDuty::OursSince(Instant::now())),
             firing: Mutex::default(),
@@ -69,8 +72,11 @@ impl Notifier {
             *duty = OutageDuty::Announced;
         }
         if matches!(*duty, OutageDuty::Announced) {
-            let text = "no API server is reachable: nodes are not monitored or healed";
-            self.send_alert(NotifyOccasion::NeedsHuman, CLUSTER, Some(text));
+            let text = format!(
+                "the daemon on {} reaches no API server, so it heals no node: either the cluster is down, or this daemon is cut off",
+                self.host
+            );
+            self.send_alert(NotifyOccasion::NeedsHuman, CLUSTER, Some(&text));
         }
     }
 

@@ -4,7 +4,7 @@ use super::diagnosis::FailureKind;
 use super::diagnosis::{Diagnosis, diagnose};
 use super::fleet_state::FleetState;
 use super::guards::{self, BlockedByGuard, GuardInput};
-use super::incident::NodeIncident;
+use super::incident::{IncidentPhase, NodeIncident};
 use super::next_action::{HealingAction, NextAction, next_action};
 use super::observation::NodeObservation;
 use crate::settings::HealSettings;
@@ -128,7 +128,21 @@ pub fn evaluate(
         let asked = asked.filter(|wish| {
             wish.is_valid(around.now) && (wish.force || *verdict != Diagnosis::Well)
         });
-        let next_action = next_action(rule, record, observation, verdict, asked, around.now);
+        // A cloud may give the new machine another name.
+        let has_successor = |record: &NodeIncident| {
+            let mut healthy = seen
+                .iter()
+                .filter(|(_, verdict)| *verdict == Diagnosis::Well);
+            !matches!(record.phase, IncidentPhase::Acting { .. })
+                && healthy.any(|(other, _)| {
+                    other.rule == observation.rule && other.created > Some(record.since)
+                })
+        };
+        let next_action = if *verdict == Diagnosis::Gone && record.is_some_and(has_successor) {
+            NextAction::Forget
+        } else {
+            next_action(rule, record, observation, verdict, asked, around.now)
+        };
         let blocked = match &next_action {
             NextAction::Do { act, .. } => guards::check_guards(&GuardInput {
                 settings,

@@ -92,6 +92,14 @@ impl fmt::Display for PauseScope {
 }
 
 impl HealingPause {
+    pub fn covers(&self, node: &str, rule: &str) -> bool {
+        match &self.of {
+            PauseScope::Fleet => true,
+            PauseScope::Rule(name) => name == rule,
+            PauseScope::Node(name) => name == node,
+        }
+    }
+
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)
     }
@@ -114,13 +122,8 @@ impl FleetState {
 
     /// What keeps healing off a node of a rule.
     pub fn pause_of(&self, node: &str, rule: &str, now: Timestamp) -> Option<&HealingPause> {
-        let is_about = |scope: &PauseScope| match scope {
-            PauseScope::Fleet => true,
-            PauseScope::Rule(name) => name == rule,
-            PauseScope::Node(name) => name == node,
-        };
         let mut pauses = self.pauses.iter();
-        pauses.find(|pause| pause.is_valid(now) && is_about(&pause.of))
+        pauses.find(|pause| pause.is_valid(now) && pause.covers(node, rule))
     }
 
     /// An incident begins.

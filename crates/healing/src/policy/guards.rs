@@ -118,18 +118,8 @@ fn check_leadership(case: &GuardInput<'_>) -> Option<String> {
 
 fn free(case: &GuardInput<'_>) -> Option<String> {
     let now = case.around.now;
-    let pause = case
-        .fleet_state
-        .pause_of(&case.observation.node, &case.rule.name, now);
-    if let Some(pause) = pause {
-        let until = match &pause.until {
-            Some(until) => format!(" until {}", format_moment(*until)),
-            None => String::new(),
-        };
-        return Some(format!(
-            "{} paused healing for {}{until}: {}",
-            pause.by, pause.of, pause.why
-        ));
+    if let Some(why) = describe_pause(case.fleet_state, &case.observation.node, case.rule, now) {
+        return Some(why);
     }
     if let Some(busy) = &case.around.busy {
         return Some(busy.clone());
@@ -138,11 +128,39 @@ fn free(case: &GuardInput<'_>) -> Option<String> {
     if case.act != HealingAction::Undo && case.around.unsure.is_some() {
         return case.around.unsure.clone();
     }
-    let window = case.settings.window.as_ref()?;
-    let kind = case.act.kind(case.rule)?;
-    if case.asked || !window.only.contains(&kind) {
-        return None;
-    }
+    describe_closed_window(case.settings, case.act.kind(case.rule)?, now).filter(|_| !case.asked)
+}
+
+/// None: no pause covers the node.
+pub fn describe_pause(
+    fleet_state: &FleetState,
+    node: &str,
+    rule: &HealingRule,
+    now: Timestamp,
+) -> Option<String> {
+    let pause = fleet_state.pause_of(node, &rule.name, now)?;
+    let until = pause
+        .until
+        .map(|until| format!(" until {}", format_moment(until)));
+    Some(format!(
+        "{} paused healing for {}{}: {}",
+        pause.by,
+        pause.of,
+        until.unwrap_or_default(),
+        pause.why
+    ))
+}
+
+/// None: a step of this kind may begin now.
+pub fn describe_closed_window(
+    settings: &HealSettings,
+    kind: StepKind,
+    now: Timestamp,
+) -> Option<String> {
+    let window = settings
+        .window
+        .as_ref()
+        .filter(|window| window.only.contains(&kind))?;
     match window.is_open(now) {
         Ok(true) => None,
         Ok(false) => Some(format!(

@@ -26,6 +26,9 @@ pub struct NodeIncident {
     /// A person wants the first step, whatever the checks say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asked: bool,
+    /// A cloud says that it has replaced the machine. That is no proof of a healthy node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
 }
 
 /// How far it came. Isolating, acting and undoing are intents: whoever finds one goes on with it.
@@ -110,8 +113,10 @@ pub enum ActionResult {
     GivenUp(String),
     /// A person took the node back into service in the meantime.
     Vetoed,
-    /// The node's object has gone with its machine.
+    /// The cloud has replaced the machine. The node's object may have gone with the old one.
     Replaced,
+    /// It has stopped before something that can't be undone, for this reason. It goes on when the guards allow it again.
+    Deferred(String),
 }
 
 impl NodeIncident {
@@ -125,10 +130,16 @@ impl NodeIncident {
     ) -> Option<Self> {
         let wait = |step: usize| steps.get(step).map_or(SignedDuration::ZERO, |one| one.wait);
         let kind = |step: usize| steps.get(step).map(|one| one.remedy.kind());
+        if matches!(ended, ActionResult::Deferred(_)) {
+            return Some(self);
+        }
         self.asked &= self.phase == IncidentPhase::Isolating;
+        self.replaced |= *ended == ActionResult::Replaced;
         self.phase = match (self.phase, ended) {
-            (IncidentPhase::Undoing, ActionResult::Done) | (_, ActionResult::Replaced) => {
-                return None;
+            (IncidentPhase::Undoing, ActionResult::Done) => return None,
+            (IncidentPhase::Vetoed, ActionResult::Done) => {
+                self.ours = AppliedChanges::default();
+                IncidentPhase::Vetoed
             }
             (IncidentPhase::Undoing, _) => IncidentPhase::Undoing,
             (_, ActionResult::Vetoed) => {
@@ -155,7 +166,10 @@ impl NodeIncident {
             {
                 IncidentPhase::Climbing { next: step + 1 }
             }
-            (IncidentPhase::Acting { step }, ActionResult::Done | ActionResult::Failed(_)) => {
+            (
+                IncidentPhase::Acting { step },
+                ActionResult::Done | ActionResult::Replaced | ActionResult::Failed(_),
+            ) => {
                 let until = now.saturating_add(wait(step)).unwrap_or(Timestamp::MAX);
                 IncidentPhase::Verifying { step, until }
             }

@@ -17,9 +17,9 @@ pub use diagnosis::{Diagnosis, FailureKind, diagnose};
 pub use evaluate::{ClusterState, EtcdCount, Evaluation, NodeDecision, evaluate};
 pub use failure_counter::FailureCounter;
 pub use fleet_state::{FleetState, HealRequest, HealingPause, HostHistory, PauseScope};
-pub use guards::{BlockedByGuard, SafetyGuard};
+pub use guards::{BlockedByGuard, SafetyGuard, describe_closed_window, describe_pause};
 pub use incident::{ActionResult, AppliedChanges, IncidentPhase, NodeIncident};
-pub use next_action::{HealingAction, NextAction, can_help};
+pub use next_action::{HealingAction, MISSED_FOR, NextAction, can_help};
 pub use observation::{
     ApiStatus, CheckResult, CheckStatus, CordonStatus, NodeObservation, SshStatus,
 };

@@ -5,7 +5,10 @@ use super::fleet_state::HealRequest;
 use super::incident::{AppliedChanges, IncidentPhase, NodeIncident};
 use super::observation::{CordonStatus, NodeObservation, SshStatus};
 use crate::settings::{HealingRule, RemedyKind, RemedyStep, StepKind};
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
+
+/// How long an incident stays open whose node is gone without a successor.
+pub const MISSED_FOR: SignedDuration = SignedDuration::from_hours(24);
 
 /// What is done to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +81,7 @@ pub fn next_action(
             boot: None,
             well: None,
             asked: asked.is_some(),
+            replaced: false,
         };
         return begin(rule, new, observation, fault);
     };
@@ -86,13 +90,14 @@ pub fn next_action(
         adopt(rule, &mut record);
     }
     // Ours, and gone without us: a person wants the node back.
+    let is_new_node = observation
+        .created
+        .is_some_and(|created| created > record.since);
     let settled = match record.phase {
         IncidentPhase::Isolating | IncidentPhase::Undoing | IncidentPhase::Vetoed => false,
         // Whoever replaced the node was killed before the new one was cordoned.
-        IncidentPhase::Acting { .. } => observation
-            .created
-            .is_none_or(|created| created <= record.since),
-        _ => true,
+        IncidentPhase::Acting { .. } => !is_new_node,
+        _ => !(record.replaced && is_new_node),
     };
     if record.ours.cordon
         && observation.cordon == CordonStatus::None
@@ -103,8 +108,15 @@ pub fn next_action(
         record.phase = IncidentPhase::Vetoed;
         return NextAction::Keep(record);
     }
+    // Who takes a node back gets all of it back.
+    if record.phase == IncidentPhase::Vetoed
+        && !record.ours.is_nothing()
+        && *verdict != Diagnosis::Gone
+    {
+        return do_action(record, HealingAction::Undo);
+    }
     match verdict {
-        Diagnosis::Gone => after_node_is_gone(record),
+        Diagnosis::Gone => after_node_is_gone(rule, record, now),
         Diagnosis::Well | Diagnosis::Suspect(_) | Diagnosis::Unknown(_)
             if record.asked && record.phase.has_begun() =>
         {
@@ -133,12 +145,26 @@ fn do_action(record: NodeIncident, act: HealingAction) -> NextAction {
     NextAction::Do { record, act }
 }
 
-/// Somebody removed the node, or our own step did, which then has to be seen to its end.
-fn after_node_is_gone(record: NodeIncident) -> NextAction {
-    match record.phase {
-        IncidentPhase::Acting { step } => do_action(record, HealingAction::Step(step)),
-        _ => NextAction::Forget,
+/// Our own step has removed the node. Until a healthy one takes its place, capacity is missing, and only a notification can follow.
+fn after_node_is_gone(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAction {
+    let from = match record.phase {
+        IncidentPhase::Acting { step } => return do_action(record, HealingAction::Step(step)),
+        IncidentPhase::Verifying { until, .. } if now < until => return NextAction::Rest,
+        IncidentPhase::Verifying { step, .. } => step + 1,
+        IncidentPhase::Climbing { next } => next,
+        IncidentPhase::NeedsHuman { .. } if now.duration_since(record.since) < MISSED_FOR => {
+            return NextAction::Rest;
+        }
+        _ => return NextAction::Forget,
+    };
+    let mut steps = rule.steps.iter().enumerate().skip(from);
+    if let Some((step, _)) = steps.find(|(_, step)| step.remedy.kind() == StepKind::Notify) {
+        record.phase = IncidentPhase::Acting { step };
+        return do_action(record, HealingAction::Step(step));
     }
+    let why = "the node is gone, and no healthy node has taken its place".to_owned();
+    record.phase = IncidentPhase::NeedsHuman { why };
+    NextAction::Keep(record)
 }
 
 fn decide_for_unknown(mut record: NodeIncident) -> NextAction {

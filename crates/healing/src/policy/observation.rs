@@ -47,7 +47,7 @@ pub enum SshStatus {
     Open {
         /// The kernel's id of this boot.
         boot: String,
-        /// The kubelet's service is active.
+        /// The kubelet's service is active. Where it can't reach the API server, its container runtime has to be too.
         kubelet: bool,
         /// The machine reaches the API server at the address that its kubelet uses.
         reaches_api: bool,

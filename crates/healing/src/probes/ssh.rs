@@ -4,7 +4,7 @@ use crate::policy::{CheckResult, SshStatus};
 use crate::settings::{HealingRule, HealthCheck, ProbeKind, StderrMeaning};
 use futures::future::try_join;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::machine::MachineModel;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_health::{clock, disk, memory};
 use kopsrun_operations::facts::api_route::is_ready;
@@ -79,12 +79,27 @@ pub(super) async fn probe_host(
             }
         };
     facts.memory = kernel.memory.map(memory::MemoryUse::from_kib);
+    let reaches_api = !suspicious || reaches_api(remote, &machine).await;
     let ssh = SshStatus::Open {
         boot: kernel.boot_id,
-        kubelet: machine.is_kubelet_running(),
-        reaches_api: !suspicious || reaches_api(remote, &machine).await,
+        kubelet: machine.is_kubelet_running() && (reaches_api || !lacks_runtime(remote).await),
+        reaches_api,
     };
     (ssh, facts)
+}
+
+/// A kubelet's way to the API server may be a pod. Without a container runtime that is gone, and the network is not to blame.
+async fn lacks_runtime(remote: &RemoteHost) -> bool {
+    let Ok(Ok(machine)) = timeout(GLANCE, MachineModel::read_with_runtime(remote)).await else {
+        return false;
+    };
+    let runtimes = || {
+        ComponentKind::RUNTIME
+            .into_iter()
+            .filter_map(|kind| machine.component(kind))
+    };
+    runtimes().any(|one| one.process.is_none() && one.is_enabled)
+        || runtimes().next().is_some() && runtimes().all(|one| one.process.is_none())
 }
 
 /// Through TLS: a local balancer takes every connection, whatever is behind it.

@@ -3,19 +3,23 @@
 mod replace_machine;
 
 use super::clouds::{CloudMachine, CloudProvider};
-use super::policy::{ActionResult, AppliedChanges, FleetState, HealingAction, NodeIncident};
+use super::policy::{
+    ActionResult, AppliedChanges, FleetState, HealingAction, NodeIncident, describe_closed_window,
+    describe_pause,
+};
 use super::settings::{
-    HealDrainSettings, HealSettings, HealingRule, IsolateSettings, RemedyKind, RemedyStep,
+    HealDrainSettings, HealSettings, HealingRule, RemedyKind, RemedyStep, StepKind,
     WhenDrainBlocked,
 };
 use super::state_store::{HealingStateStore, MARK};
 use futures::future::BoxFuture;
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, machine_id};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::NullSink;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::{StepFailure, WaitControl};
+use kopsrun_operations::facts::controllers;
 use kopsrun_operations::facts::etcd::status;
 use kopsrun_operations::facts::node::{self, parse_labels as written};
 use kopsrun_operations::steps::taints::retaint;
@@ -95,6 +99,47 @@ impl Remediator {
         }
     }
 
+    /// Right before what can't be undone: what a person may have said since the guards were asked. None: go on.
+    async fn find_objection(
+        &self,
+        sick_node: &RemediationTarget<'_>,
+        kind: StepKind,
+    ) -> Option<ActionResult> {
+        if let Some(paused) = self.find_pause(sick_node).await {
+            return Some(paused);
+        }
+        let record = sick_node.record;
+        let closed = describe_closed_window(&self.settings, kind, Timestamp::now());
+        if let Some(why) = closed.filter(|_| !record.asked) {
+            return Some(ActionResult::Deferred(why));
+        }
+        let node = match self.healing_store.kube.node(sick_node.name).await {
+            Ok(node) => node?,
+            Err(error) => return Some(ActionResult::Deferred(error.to_string())),
+        };
+        let is_new = node
+            .metadata
+            .creation_timestamp
+            .as_ref()
+            .is_some_and(|created| created.0 > record.since);
+        (record.ours.cordon && !is_new && cordoned_by(&node).is_none())
+            .then_some(ActionResult::Vetoed)
+    }
+
+    /// Who can't read the pauses doesn't know that there is none.
+    async fn find_pause(&self, sick_node: &RemediationTarget<'_>) -> Option<ActionResult> {
+        let why = match self.healing_store.fleet_state().await {
+            Ok(fleet_state) => describe_pause(
+                &fleet_state,
+                sick_node.name,
+                sick_node.rule,
+                Timestamp::now(),
+            )?,
+            Err(why) => why,
+        };
+        Some(ActionResult::Deferred(why))
+    }
+
     async fn node(&self, name: &str) -> Result<Node, StepFailure> {
         let node = self.healing_store.kube.node(name).await?;
         node.ok_or_else(|| StepFailure::new(format!("node {name} no longer exists")))
@@ -110,7 +155,7 @@ impl Remediator {
         let node = self.keep_off(sick_node).await?;
         // The pods of a dead node end with its object: waiting for them would take for ever.
         match &isolate.drain {
-            Some(settings) if is_ready(&node) => self.drain(sick_node, isolate, settings).await,
+            Some(settings) if is_ready(&node) => self.drain(sick_node, settings).await,
             _ => Ok(ActionResult::Done),
         }
     }
@@ -136,7 +181,6 @@ impl Remediator {
     async fn drain(
         &self,
         sick_node: &RemediationTarget<'_>,
-        isolate: &IsolateSettings,
         wanted: &HealDrainSettings,
     ) -> Result<ActionResult, StepFailure> {
         let kube = &self.healing_store.kube;
@@ -150,9 +194,13 @@ impl Remediator {
             sink: &NullSink,
             stop: None,
         };
+        let evict = async {
+            controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
+            drain::drain(kube, sick_node.name, &settings, wait).await
+        };
         let drained = tokio::select! {
-            drained = drain::drain(kube, sick_node.name, &settings, wait) => drained,
-            () = self.wait_for_uncordon(sick_node.name), if isolate.cordon => return Ok(ActionResult::Vetoed),
+            drained = evict => drained,
+            objection = self.wait_for_objection(sick_node) => return Ok(objection),
         };
         let Err(why) = drained else {
             if self.settings.compat {
@@ -169,14 +217,12 @@ impl Remediator {
         }
     }
 
-    /// Returns when a person has taken the node back into service.
-    async fn wait_for_uncordon(&self, name: &str) {
+    /// Returns when a person has taken the node back into service or paused its healing, or the window closes.
+    async fn wait_for_objection(&self, sick_node: &RemediationTarget<'_>) -> ActionResult {
         loop {
             sleep(PAUSE).await;
-            if let Ok(Some(node)) = self.healing_store.kube.node(name).await
-                && cordoned_by(&node).is_none()
-            {
-                return;
+            if let Some(objection) = self.find_objection(sick_node, StepKind::Isolate).await {
+                return objection;
             }
         }
     }
@@ -240,7 +286,9 @@ impl Remediator {
             RemedyKind::Reboot(cloud) => self.reboot(sick_node, cloud.as_deref()).await,
             RemedyKind::Replace(cloud) => {
                 let ended = self.replace(sick_node, cloud, step.wait).await;
-                self.forget(sick_node).await;
+                if !matches!(ended, Ok(ActionResult::Deferred(_))) {
+                    self.forget(sick_node).await;
+                }
                 ended
             }
             RemedyKind::Playbook(file) => {
@@ -276,6 +324,9 @@ impl Remediator {
             slot.record = Some(sick_node.record.clone());
         };
         retry_until_stored(|| self.healing_store.update(copy)).await;
+        if let Some(objection) = self.find_objection(sick_node, StepKind::Reprovision).await {
+            return Ok(objection);
+        }
         if self
             .healing_store
             .kube
@@ -330,7 +381,11 @@ impl Remediator {
         cloud: Option<&str>,
     ) -> Result<ActionResult, StepFailure> {
         self.move_etcd_leader(sick_node).await;
-        let Ok(remote) = self.enter(sick_node).await else {
+        let entered = self.enter(sick_node).await;
+        if let Some(objection) = self.find_objection(sick_node, StepKind::Reboot).await {
+            return Ok(objection);
+        }
+        let Ok(remote) = entered else {
             let Some(cloud) = cloud else {
                 return Ok(ActionResult::Failed("the host is unreachable".to_owned()));
             };

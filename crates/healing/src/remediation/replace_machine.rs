@@ -4,6 +4,7 @@
 use super::{CLOUD, RemediationTarget, Remediator, machine};
 use crate::clouds::{CloudMachine, CloudProvider, PowerState, ReplacementStage};
 use crate::policy::{ActionResult, FleetState};
+use crate::settings::StepKind;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{is_ready, machine_id};
 use kopsrun_operations::engine::StepFailure;
@@ -21,38 +22,50 @@ struct ReplacementRequest {
     ticket: Option<Value>,
     /// The ticket is written down. Until then the cloud does nothing more: another daemon would order a second time.
     is_kept: bool,
+    /// The cloud has acted on a ticket, so the order can't be called back.
+    is_sent: bool,
+    /// The cloud was closed or away, so what the guards have seen is old.
+    has_waited: bool,
     /// The last that was heard of it.
     waits_for: String,
 }
 
+/// The cloud is ready after a wait, and nothing was ordered yet.
+struct GuardsAreOld;
+
 impl ReplacementRequest {
     /// How far the cloud is; none: it can't be asked now.
-    async fn poll_replacement(&mut self, cloud: &dyn CloudProvider) -> Option<ReplacementStage> {
+    async fn poll_replacement(
+        &mut self,
+        cloud: &dyn CloudProvider,
+    ) -> Option<Result<ReplacementStage, GuardsAreOld>> {
         let closed = match self.ticket {
             Some(_) => Ok(None),
             None => cloud.blocking_reason().await,
         };
         let asked = match closed {
+            Ok(None) if self.has_waited => return Some(Err(GuardsAreOld)),
             Ok(None) if self.is_kept => cloud.replace(&self.machine, self.ticket.as_ref()).await,
             Ok(None) => return None,
             Ok(Some(why)) => {
-                self.waits_for = format!(": {why}");
+                (self.waits_for, self.has_waited) = (format!(": {why}"), true);
                 return None;
             }
             Err(error) => Err(error),
         };
         match asked {
             Ok(progress) => {
-                self.ticket = Some(progress.ticket);
+                self.is_sent |= self.ticket.replace(progress.ticket).is_some();
                 self.is_kept = false;
                 if let ReplacementStage::Going(what) = &progress.state {
                     self.waits_for = format!(": {what}");
                 }
-                Some(progress.state)
+                Some(Ok(progress.state))
             }
             // The cloud may be away for a while; the ticket holds.
             Err(error) => {
                 self.waits_for = format!(": {error}");
+                self.has_waited = self.ticket.is_none();
                 None
             }
         }
@@ -80,6 +93,8 @@ impl Remediator {
             machine: node.as_ref().map_or_else(without_node, machine),
             ticket: slot.and_then(|slot| slot.ticket.clone()),
             is_kept: true,
+            is_sent: false,
+            has_waited: false,
             waits_for: String::new(),
         };
         let begin = Timestamp::now();
@@ -91,10 +106,25 @@ impl Remediator {
             {
                 return Ok(ActionResult::Done);
             }
+            // Once the order is sent, only a pause holds up the cloud's further calls.
+            let objection = match (order.is_kept, order.is_sent) {
+                (false, _) => None,
+                (true, true) => self.find_pause(sick_node).await,
+                (true, false) => self.find_objection(sick_node, StepKind::Replace).await,
+            };
+            if let Some(objection) = objection {
+                return Ok(objection);
+            }
             match order.poll_replacement(cloud.as_ref()).await {
-                Some(ReplacementStage::Done(_)) => break,
-                Some(ReplacementStage::Failed(why)) => return Ok(ActionResult::Failed(why)),
-                Some(ReplacementStage::Going(_)) | None => {
+                Some(Err(GuardsAreOld)) => {
+                    return Ok(ActionResult::Deferred(format!(
+                        "{} is ready now, and the guards are checked again",
+                        cloud.name()
+                    )));
+                }
+                Some(Ok(ReplacementStage::Done(_))) => break,
+                Some(Ok(ReplacementStage::Failed(why))) => return Ok(ActionResult::Failed(why)),
+                Some(Ok(ReplacementStage::Going(_))) | None => {
                     self.store_ticket(sick_node, &mut order).await;
                 }
             }
