@@ -17,7 +17,7 @@ STATIC := $(shell uname -m)-unknown-linux-musl
 TEST_LABS := test-$(shell stat -c %i .)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup builders build programs release agents static deb book lab lab-built test test-full test-long hostile root demo-build demo cast runbook lint bench clean-lab
+.PHONY: help setup builders build programs release agents static deb book lab lab-built test test-full test-long chaos hostile root demo-build demo cast runbook lint bench clean-lab
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*  ## /\1|/p' Makefile | while IFS='|' read -r name text; do printf '  make %-10s %s\n' "$$name" "$$text"; done
@@ -79,6 +79,9 @@ test test-full test-long:
 	@unset MAKEFLAGS MAKELEVEL MFLAGS; \
 	if [ "$(IS_ROOT)" ]; then trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; fi; \
 	KOPSRUN_ETCD=$$(./lab/lab fetch-etcd 34)/etcd ./.ci/test $@
+
+chaos: root programs lab  ## a random history of operations and faults on real machines (as root); SEED=7: that one; MINUTES=60: more, and shrink a failure
+	KOPSRUN_CHAOS=$${SEED:-$$RANDOM}:$${MINUTES:-0} cargo nextest run --workspace --profile chaos --run-ignored only --no-capture -E 'binary(lab) & test(/^chaos::/)'
 
 hostile: programs  ## parsers and what reads from hosts get hostile input, a minute each; KOPSRUN_HOSTILE=SECONDS:SEED for more
 	KOPSRUN_HOSTILE=$${KOPSRUN_HOSTILE:-60:$$RANDOM} cargo nextest run --workspace --lib --no-fail-fast --success-output immediate hostile

@@ -14,6 +14,7 @@ mod bundle;
 mod certificates;
 mod certs_list;
 mod certs_renew;
+mod chaos;
 mod check_mode;
 mod cluster_check;
 mod create;

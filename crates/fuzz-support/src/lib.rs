@@ -10,6 +10,8 @@
     reason = "tests read their own environment and talk to people"
 )]
 
+pub mod chaos;
+
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;

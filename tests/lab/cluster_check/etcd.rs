@@ -5,6 +5,7 @@ use crate::machines::finish;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 impl ClusterCheck<'_> {
@@ -70,11 +71,11 @@ impl ClusterCheck<'_> {
         let copy = tempfile::tempdir().expect("a directory");
         let database = copy.path().join("member/snap/db");
         fs::create_dir_all(copy.path().join("member/snap")).expect("made");
-        fs::copy(
-            self.lab.disk(host).join("var/lib/etcd/member/snap/db"),
-            &database,
-        )
-        .expect("a database");
+        let (disk, data) = (self.lab.disk(host), Path::new("/var/lib/etcd"));
+        let on_disk = |path: &Path| disk.join(path.strip_prefix("/").expect("an absolute path"));
+        // A link is meant for the host's own root.
+        let data = fs::read_link(on_disk(data)).unwrap_or(data.to_owned());
+        fs::copy(on_disk(&data).join("member/snap/db"), &database).expect("a database");
         // Free pages hold members of before.
         let etcdutl = format!("{}/etcdutl", self.lab.run(&["fetch-etcd"]).trim_end());
         let defrag = finish(

@@ -7,6 +7,8 @@ mod etcd_membership;
 #[cfg(test)]
 mod findings_for_tests;
 mod losses;
+#[cfg(test)]
+mod model_tests;
 mod plan;
 mod remove_context;
 mod steps;
