@@ -21,6 +21,9 @@ struct ReplicaCount {
     /// About one pod that isn't Ready.
     #[serde(skip)]
     reason: Option<String>,
+    /// Pods whose node isn't Ready.
+    #[serde(skip)]
+    on_dead_nodes: u64,
 }
 
 impl ReplicaCount {
@@ -84,7 +87,10 @@ impl WorkloadSet {
             // The pods of a dead node may say Ready for minutes.
             let dead_node = node_of(pod).filter(|name| !ready_nodes.contains(name));
             match dead_node {
-                Some(name) => count.reason = Some(format!("the node {name} is not Ready")),
+                Some(name) => {
+                    count.on_dead_nodes += 1;
+                    count.reason = Some(format!("the node {name} is not Ready"));
+                }
                 None if pod_is_ready(pod) => count.ready += 1,
                 None => count.reason = Some(describe_unready_pod(pod)),
             }
@@ -117,10 +123,13 @@ impl WorkloadSet {
         self.0.retain(|name, _| !names.contains(name));
     }
 
-    /// What an interrupted run has taken from a workload counts against the run that finishes its work.
+    /// What an interrupted run has taken from a workload counts against the run that finishes its work. What went down with a node
+    /// since then doesn't.
     pub(crate) fn keep_better(&mut self, earlier: &Self) {
         for name in self.find_regressions(earlier).into_keys() {
-            self.0.insert(name.clone(), earlier.0[&name].clone());
+            let (now, mut then) = (&self.0[&name], earlier.0[&name].clone());
+            then.ready = then.ready.saturating_sub(now.on_dead_nodes).max(now.ready);
+            self.0.insert(name, then);
         }
     }
 }
@@ -252,6 +261,16 @@ mod tests {
                 .is_empty(),
             "deleted"
         );
+    }
+
+    #[test]
+    fn a_later_try_is_not_blamed_for_a_node_that_has_died() {
+        let pods = [make_pod("web", "dead", json!({}))];
+        let now = WorkloadSet::count_pods(&pods, &BTreeMap::new(), &[]);
+        let mut baseline = now.clone();
+        assert_eq!(now.find_regressions(&count(1, 1)).len(), 1);
+        baseline.keep_better(&count(1, 1));
+        assert!(now.find_regressions(&baseline).is_empty());
     }
 
     #[test]
