@@ -324,13 +324,13 @@ fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
         // All that stays on the terminal of a person who reads the plan and confirms it.
         let shown = lab.run_on_terminal(&["replace-node", "node1"]);
         println!("{}", shown.stdout);
-        shown.says(0, &["[16/16]", "; record: "]);
+        shown.says(0, &["[17/17]", "; record: "]);
         // Above the plan stands the warning about the killed run's lock. A first run has two lines about the host key there.
         let plan = shown
             .stdout
             .lines()
             .skip_while(|line| !line.starts_with("Replace "));
-        assert!((16..=38).contains(&plan.count()), "{shown}");
+        assert!((17..=39).contains(&plan.count()), "{shown}");
         lab.has_nothing_to_do(&replace, ANEW);
     }
     ready(cluster, "node1");
