@@ -31,7 +31,7 @@ const OPERATIONS: &[(&str, &str)] = &[
 const MUTUAL: &[(&str, &str)] = &[
     // `add-node` names it after a rollback; `remove-node` asks for another node than its own.
     ("add-node", "remove-node"),
-    // The folder of these two names `doctor` only after `etcd add` has succeeded.
+    // The folder of these two names `doctor` only after a learner was promoted.
     ("doctor", "etcd reclaim"),
     ("doctor", "etcd remove"),
     // `etcd upgrade` names `doctor` when etcd is unhealthy, and for that `doctor` advises no upgrade.

@@ -55,11 +55,11 @@ fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
 /// This run's record can't be written.
 pub(crate) fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
     let own = cx.run.meta();
-    if end != RunEnd::Done && NODE_CHANGES.contains(&own.command.as_str()) {
-        cx.run.write_file(CLOSED, own.id.as_bytes())?;
-    }
     if !NODE_CHANGES.contains(&own.command.as_str()) {
         return Ok(());
+    }
+    if end != RunEnd::Done {
+        cx.run.write_file(CLOSED, own.id.as_bytes())?;
     }
     for run in cx
         .list_tries(&NODE_CHANGES, Timestamp::UNIX_EPOCH)

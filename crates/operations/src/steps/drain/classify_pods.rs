@@ -1,5 +1,6 @@
 //! Which pods of a node are moved, which stay, and which nobody may move without being asked.
 
+use crate::facts::workloads::has_finished;
 use kopsrun_cluster::kube::{Pod, controller};
 
 /// What the person allowed.
@@ -32,9 +33,8 @@ pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
     if annotations.is_some_and(|a| a.contains_key("kubernetes.io/config.mirror")) {
         return PodAction::Stay;
     }
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     // What has ended keeps nothing that anybody waits for.
-    if matches!(phase, Some("Succeeded" | "Failed")) {
+    if has_finished(pod) {
         return PodAction::Evict;
     }
     let owner = controller(pod);
