@@ -6,9 +6,10 @@
 )]
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ObjectWriter};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, ObjectWriter};
 use crate::machines::{FinishedCommand, events};
 use crate::nodes::falls_silent;
+use crate::upgrade::provide_new_version;
 use crate::workloads::{
     BREAK_SCHEDULER, DATABASE, DEAD_WEBHOOK, REPAIR_SCHEDULER, expire_certificates,
     wait_for_replicas,
@@ -42,8 +43,9 @@ struct ChaosCluster {
 
 impl ChaosCluster {
     fn new(seed: u64) -> Self {
-        let cluster = KubeCluster::on(&format!("chaos{}", seed % 1000), NEW, &NODES[..5]);
+        let cluster = KubeCluster::on(&format!("chaos{}", seed % 1000), OLD, &NODES[..5]);
         let lab = &cluster.0;
+        provide_new_version(lab);
         lab.run(
             &[
                 &["quirk", QUIRKS[seed as usize % QUIRKS.len()]],
@@ -76,11 +78,21 @@ impl ChaosCluster {
         self.take_sample().ready_nodes.contains(host)
     }
 
+    /// A node stays Ready for a while after a killed run has stopped its kubelet. The next command is not to blame for that.
+    fn wait_for_stopped_kubelets(&mut self) {
+        for host in self.take_sample().ready_nodes {
+            let is_active = ["sh", &host, "systemctl", "is-active", "kubelet"];
+            while self.cluster.0.attempt(&is_active).code != 0 && self.is_ready_node(&host) {
+                std::thread::sleep(Duration::from_secs(1));
+            }
+        }
+    }
+
     /// What an operator adds to each command: consent, and limits that fit the lab.
     fn complete_command(&self, words: &[String]) -> Vec<String> {
         let verb = Vec::from_iter(words.iter().take(2).map(String::as_str));
         let more = match verb[..] {
-            ["patch", ..] => {
+            ["patch" | "upgrade", ..] => {
                 "--yes --soak=0 --ready-timeout=90 --drain-timeout=60 --without-backup"
             }
             ["replace-node", ..] => "--yes --ready-timeout=90 --drain-timeout=60 --without-backup",
@@ -94,8 +106,11 @@ impl ChaosCluster {
             .new_machines
             .iter()
             .map(|host| format!("--accept-new-host-key={host}"));
+        let is_bare_upgrade =
+            verb[0] == "upgrade" && !words.iter().any(|word| word.starts_with("--to"));
         let more = more
             .split_whitespace()
+            .chain(["--to", NEW].into_iter().filter(|_| is_bare_upgrade))
             .chain(["--output=json"])
             .map(str::to_owned);
         words.iter().cloned().chain(more).chain(keys).collect()
@@ -261,6 +276,7 @@ impl ChaosWorld for ChaosCluster {
                 child.kill().expect("SIGKILL");
                 child.wait().expect("it ends");
                 eprintln!("command: {}: killed at step {step}", words.join(" "));
+                self.wait_for_stopped_kubelets();
                 return None;
             }
             std::thread::sleep(Duration::from_millis(200));

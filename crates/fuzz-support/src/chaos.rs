@@ -47,7 +47,7 @@ const FAULTS: [ChaosFault; 11] = [
 ];
 
 /// `HOST` is any host, `WORKER` a worker.
-const COMMANDS: [&str; 10] = [
+const COMMANDS: [&str; 13] = [
     "node drain HOST",
     "node uncordon HOST",
     "patch --reboot always --limit HOST",
@@ -58,6 +58,9 @@ const COMMANDS: [&str; 10] = [
     "certs renew --limit HOST",
     "recover",
     "heal --once",
+    "upgrade",
+    "backup create",
+    "replace-node WORKER --in-place",
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +93,7 @@ pub fn generate_history(seed: u64) -> Vec<ChaosEvent> {
         match dice.roll(11) {
             0..4 => ChaosEvent::Fault(FAULTS[dice.roll(FAULTS.len())], host),
             4..8 => ChaosEvent::Command(command),
-            8 | 9 => ChaosEvent::KilledCommand(command, 1 + dice.roll(5)),
+            8 | 9 => ChaosEvent::KilledCommand(command, 1 + dice.roll(4)),
             _ => ChaosEvent::Repair,
         }
     };
@@ -103,7 +106,7 @@ pub struct ClusterSample {
     pub ready_nodes: BTreeSet<String>,
     /// By application.
     pub ready_pods: BTreeMap<String, usize>,
-    /// Of nodes with their cordons and boots, and of running pods. After a refusal each is still there.
+    /// Of nodes with their cordons, and of running pods. After a refusal each is still there.
     pub identities: BTreeSet<String>,
 }
 
