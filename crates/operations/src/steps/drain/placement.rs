@@ -1,7 +1,7 @@
 //! Whether the pods of a node have another node to go to. Pure.
 //!
-//! These are the scheduler's usual filters (<https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>). Pod affinity,
-//! topology spread and preemption are left to the scheduler: a run checks afterwards that the pods are back.
+//! These are the scheduler's usual filters (<https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>). Pod affinity
+//! and preemption are left to the scheduler: a run checks afterwards that the pods are back.
 
 use super::capacity::{ResourceAmount, allocatable, resource_requests};
 use super::classify_pods::ignores_cordon;
@@ -9,10 +9,11 @@ use super::takes_pods;
 use crate::facts::node;
 use crate::facts::node::selector::{label_of, selects_node};
 use crate::facts::volumes::ClaimedVolumes;
-use crate::facts::workloads::{has_finished, pod_label, workload_name};
-use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec};
+use crate::facts::workloads::{has_finished, is_terminating, pod_label, workload_name};
+use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec, TopologySpreadConstraint};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kopsrun_cluster::kube::{Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints};
-use kube::core::{Selector, SelectorExt};
+use kube::core::{ResourceExt, Selector, SelectorExt};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// They follow the node's cordon and its Ready condition, some seconds late.
@@ -78,6 +79,11 @@ impl<'a> PodPlacement<'a> {
                 continue;
             };
             let taken = self.list_taken_domains(pod, leaving, &placed);
+            let open = list_spreads(pod).map(|spread| {
+                let domains = self.list_open_domains(pod, spread, (leaving, returns), &placed);
+                (spread.topology_key.as_str(), domains)
+            });
+            let open = Vec::from_iter(open);
             let mut reasons = BTreeSet::new();
             let mut others = self.nodes.iter().filter(|(name, _)| **name != leaving);
             let found = others.find(|(name, candidate)| {
@@ -85,8 +91,12 @@ impl<'a> PodPlacement<'a> {
                 let arrived = Vec::from_iter(arrived.map(|(pod, _)| *pod));
                 let is_taken =
                     |(key, value): &(&str, &str)| label_of(candidate.node, key) == Some(value);
+                let is_open = |(key, domains): &(&str, BTreeSet<&str>)| {
+                    label_of(candidate.node, key).is_some_and(|own| domains.contains(own))
+                };
                 let why = (self.find_mismatch(pod, spec, candidate.node))
                     .or(taken.iter().any(is_taken).then_some("pod anti-affinity"))
+                    .or((!open.iter().all(is_open)).then_some("topology spread"))
                     .or_else(|| candidate.find_shortage(pod, needs, &arrived));
                 reasons.extend(why);
                 why.is_none()
@@ -111,12 +121,6 @@ impl<'a> PodPlacement<'a> {
     }
 
     fn find_mismatch(&self, pod: &Pod, spec: &PodSpec, node: &Node) -> Option<&'static str> {
-        let required = spec.affinity.as_ref().and_then(|all| {
-            let own = all.node_affinity.as_ref()?;
-            own.required_during_scheduling_ignored_during_execution
-                .as_ref()
-        });
-        let mut labels = spec.node_selector.iter().flatten();
         if !self
             .volumes
             .list_affinities(pod)
@@ -124,9 +128,7 @@ impl<'a> PodPlacement<'a> {
             .all(|one| selects_node(one, node))
         {
             Some("its volume is bound to a node")
-        } else if !labels.all(|(key, value)| label_of(node, key) == Some(value))
-            || required.is_some_and(|one| !selects_node(one, node))
-        {
+        } else if !is_selected(spec, node) {
             Some("node selector or affinity")
         } else if !(takes_pods(node) || is_ready(node) && ignores_cordon(pod)) {
             Some("NotReady or cordoned")
@@ -138,40 +140,135 @@ impl<'a> PodPlacement<'a> {
         }
     }
 
-    /// The labels of the nodes that the pod's anti-affinity rules out.
+    /// All pods with their nodes, once the node `leaving` is empty.
+    fn list_residents(
+        &self,
+        leaving: &str,
+        placed: &[(&'a Pod, &'a Node)],
+    ) -> impl Iterator<Item = (&'a Pod, &'a Node)> {
+        let others = self.nodes.iter().filter(move |(name, _)| **name != leaving);
+        let running = others.flat_map(|(_, at)| at.pods.iter().map(|pod| (*pod, at.node)));
+        running.chain(placed.iter().copied())
+    }
+
+    /// The labels of the nodes that anti-affinity rules out: the pod's own, and that of the pods that are there.
     fn list_taken_domains(
         &self,
         pod: &'a Pod,
         leaving: &str,
         placed: &[(&'a Pod, &'a Node)],
     ) -> BTreeSet<(&'a str, &'a str)> {
-        let terms = pod.spec.iter().filter_map(|spec| {
-            let own = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
-            own.required_during_scheduling_ignored_during_execution
-                .as_ref()
-        });
+        let own = Vec::from_iter(list_anti_affinities(pod));
         let mut taken = BTreeSet::new();
-        for term in terms.flatten() {
-            let Some(selector) = term
-                .label_selector
-                .clone()
-                .and_then(|one| Selector::try_from(one).ok())
-            else {
-                continue;
-            };
-            let others = self.nodes.iter().filter(|(name, _)| **name != leaving);
-            let running = others.flat_map(|(_, at)| at.pods.iter().map(|pod| (*pod, at.node)));
-            for (other, node) in running.chain(placed.iter().copied()) {
-                if is_in_scope(term, pod, other)
-                    && selector.matches(other.metadata.labels.as_ref().unwrap_or(&BTreeMap::new()))
-                {
+        for (other, node) in self.list_residents(leaving, placed) {
+            let mut take = |(term, selector): &(&'a PodAffinityTerm, Selector), owner, target| {
+                if is_in_scope(term, owner, target) && has_labels(target, selector) {
                     let key = term.topology_key.as_str();
                     taken.extend(label_of(node, key).map(|value| (key, value)));
                 }
-            }
+            };
+            own.iter().for_each(|term| take(term, pod, other));
+            list_anti_affinities(other).for_each(|term| take(&term, other, pod));
         }
         taken
     }
+
+    /// The values of the topology key under which the pod keeps the skew
+    /// (<https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>). By default a cordoned node still counts.
+    fn list_open_domains(
+        &self,
+        pod: &Pod,
+        spread: &TopologySpreadConstraint,
+        (leaving, returns): (&str, bool),
+        placed: &[(&'a Pod, &'a Node)],
+    ) -> BTreeSet<&'a str> {
+        let honors_taints = spread.node_taints_policy.as_deref() == Some("Honor");
+        let ignores_affinity = spread.node_affinity_policy.as_deref() == Some("Ignore");
+        let domain_of = |node: &'a Node| {
+            let spec = pod.spec.as_ref()?;
+            let is_leaving = node::name(node) == leaving;
+            let is_repelled = || {
+                is_leaving
+                    || !takes_pods(node)
+                    || taints(node).iter().any(|one| repels_pod(one, spec))
+            };
+            let counts = (returns || !is_leaving)
+                && (ignores_affinity || is_selected(spec, node))
+                && !(honors_taints && is_repelled());
+            label_of(node, &spread.topology_key).filter(|_| counts)
+        };
+        let domains = self.nodes.values().filter_map(|one| domain_of(one.node));
+        let mut counts = BTreeMap::from_iter(domains.map(|domain| (domain, 0)));
+        let selector = parse_selector(spread.label_selector.as_ref());
+        let is_peer = |other: &Pod| {
+            let mut keys = spread.match_label_keys.iter().flatten();
+            other.metadata.namespace == pod.metadata.namespace
+                && !is_terminating(other)
+                && selector.as_ref().is_some_and(|one| has_labels(other, one))
+                && keys.all(|key| {
+                    pod.labels()
+                        .get(key)
+                        .is_none_or(|own| other.labels().get(key) == Some(own))
+                })
+        };
+        for (_, node) in self
+            .list_residents(leaving, placed)
+            .filter(|(other, _)| is_peer(other))
+        {
+            if let Some(domain) = domain_of(node) {
+                *counts.entry(domain).or_default() += 1;
+            }
+        }
+        let has_enough = usize::try_from(spread.min_domains.unwrap_or(1))
+            .is_ok_and(|least| counts.len() >= least);
+        let fewest = counts
+            .values()
+            .copied()
+            .min()
+            .filter(|_| has_enough)
+            .unwrap_or(0);
+        counts.retain(|_, count| *count + i32::from(is_peer(pod)) - fewest <= spread.max_skew);
+        counts.into_keys().collect()
+    }
+}
+
+/// Those that the scheduler must keep.
+pub(crate) fn list_spreads(pod: &Pod) -> impl Iterator<Item = &TopologySpreadConstraint> {
+    let all = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
+    all.filter(|one| one.when_unsatisfiable == "DoNotSchedule")
+}
+
+fn list_anti_affinities(pod: &Pod) -> impl Iterator<Item = (&PodAffinityTerm, Selector)> {
+    let terms = pod.spec.iter().filter_map(|spec| {
+        let own = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
+        own.required_during_scheduling_ignored_during_execution
+            .as_ref()
+    });
+    (terms.flatten()).filter_map(|term| Some((term, parse_selector(term.label_selector.as_ref())?)))
+}
+
+/// None: it selects no pod.
+fn parse_selector(selector: Option<&LabelSelector>) -> Option<Selector> {
+    Selector::try_from(selector?.clone()).ok()
+}
+
+fn has_labels(pod: &Pod, selector: &Selector) -> bool {
+    selector.matches(pod.labels())
+}
+
+/// By the pod's node selector and node affinity.
+fn is_selected(spec: &PodSpec, node: &Node) -> bool {
+    let required = spec.affinity.as_ref().and_then(|all| {
+        let own = all.node_affinity.as_ref()?;
+        own.required_during_scheduling_ignored_during_execution
+            .as_ref()
+    });
+    let mut labels = spec.node_selector.iter().flatten();
+    labels.all(|(key, value)| label_of(node, key) == Some(value))
+        && required.is_none_or(|one| selects_node(one, node))
 }
 
 impl CandidateNode<'_> {
@@ -204,6 +301,7 @@ impl CandidateNode<'_> {
 fn is_in_scope(term: &PodAffinityTerm, pod: &Pod, other: &Pod) -> bool {
     let namespace = other.metadata.namespace.as_ref();
     match term.namespaces.as_deref() {
+        _ if term.namespace_selector == Some(LabelSelector::default()) => true,
         None | Some([]) => namespace == pod.metadata.namespace.as_ref(),
         Some(listed) => namespace.is_some_and(|name| listed.contains(name)),
     }
@@ -300,6 +398,37 @@ mod tests {
             assert_eq!(strand(&two[..1], json!({}), &[]), "");
             assert_eq!(strand(&two[..1], json!({}), &two[1..]), why);
             assert_eq!(strand(&two, json!({}), &[]), why);
+        }
+    }
+
+    #[test]
+    fn the_anti_affinity_of_a_pod_that_is_there_counts_too() {
+        let term = json!({ "topologyKey": HOSTNAME, "labelSelector": { "matchLabels": { "app": "web" } } });
+        let apart = json!({ "affinity": { "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [term] } } });
+        assert_eq!(
+            strand(&[json!({})], json!({}), &[apart]),
+            "(pod anti-affinity)"
+        );
+    }
+
+    #[test]
+    fn a_cordoned_node_still_counts_for_a_topology_spread() {
+        for (key, value, why) in [
+            ("nodeTaintsPolicy", json!("Ignore"), "(topology spread)"),
+            ("nodeTaintsPolicy", json!("Honor"), ""),
+            ("maxSkew", json!(2), ""),
+            ("whenUnsatisfiable", json!("ScheduleAnyway"), ""),
+        ] {
+            let mut spread = json!({
+                "maxSkew": 1,
+                "topologyKey": HOSTNAME,
+                "whenUnsatisfiable": "DoNotSchedule",
+                "labelSelector": { "matchLabels": { "app": "web" } },
+            });
+            spread[key] = value;
+            let one = [json!({ "topologySpreadConstraints": [spread] })];
+            assert_eq!(strand(&one, json!({}), &[]), "", "{key}");
+            assert_eq!(strand(&one, json!({}), &one), why, "{key}");
         }
     }
 }
