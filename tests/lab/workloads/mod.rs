@@ -89,6 +89,20 @@ spec:
       containers: [{name: idle, image: lab/idle:1, volumeMounts: [{name: notes, mountPath: /notes}]}]
 ";
 
+/// It has no pod, and its data are one file.
+const SUSPENDED_JOB: &str = "
+apiVersion: batch/v1
+kind: Job
+metadata: {name: report}
+spec:
+  suspend: true
+  template:
+    spec:
+      restartPolicy: Never
+      volumes: [{name: db, hostPath: {path: /srv/sqlite, type: File}}]
+      containers: [{name: idle, image: lab/idle:1, volumeMounts: [{name: db, mountPath: /db}]}]
+";
+
 fn run(lab: &TestLab, line: &str) -> FinishedCommand {
     lab.kopsrun(&Vec::from_iter(line.split(' ')))
 }
@@ -185,6 +199,13 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     assert_eq!(cluster.kubelets(), [NEW, OLD, OLD, OLD].join(" "));
     run(lab, "doctor").says(2, &["no kube-scheduler is at work"]);
     run(lab, "node drain node4 --yes").says(5, &["no kube-scheduler is at work"]);
+    let recovery = run(lab, "recover --yes");
+    assert_ne!(recovery.code, 0, "{}", recovery.text());
+    assert!(
+        recovery.text().contains("systemctl status kube-scheduler"),
+        "{}",
+        recovery.text()
+    );
     lab.sh("node1", "sed -i 's|--config=/missing.yaml ||' /etc/systemd/system/kube-scheduler.service; systemctl daemon-reload");
 
     cluster.kubectl(&["patch", "configmap", "shop", "-p", r#"{"data": null}"#]);
@@ -219,6 +240,7 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
     a_disabled_unit_forbids_the_reboot(lab);
     an_old_record_does_not_keep_a_node(&cluster);
     data_of_drained_pods_need_consent(&cluster);
+    a_node_stays_until_its_pods_run_elsewhere(&cluster);
 
     lab.sh("node4", "mkdir /srv/db");
     cluster.apply(DATABASE);
@@ -238,6 +260,14 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
         ],
     );
     lab.run(&["replace", "node4"]);
+    let new_machine = ["node4 has a new machine", "kopsrun replace-node node4"];
+    run(
+        lab,
+        "patch --limit node4 --reboot always --yes --accept-new-host-key node4",
+    )
+    .says(5, &new_machine);
+    run(lab, "add-node node4 --yes").says(5, &new_machine);
+    run(lab, "doctor").says(2, &new_machine);
     run(lab, "replace-node node4 --yes --accept-new-host-key node4").says(
         0,
         &["LOST", volume, "kubectl delete pvc -n default data-db-0"],
@@ -310,8 +340,52 @@ fn data_of_drained_pods_need_consent(cluster: &KubeCluster) {
         .says(0, &["DATA STAY BEHIND", "hostPath /srv/notes"]);
     run(lab, &format!("remove-node {node} --yes"))
         .says(5, &["hostPath /srv/notes", "--abandon-volumes"]);
-    cluster.kubectl(&["delete", "deployment", "wanderer", "--cascade=foreground"]);
+    cluster.kubectl(&["scale", "deployment/wanderer", "--replicas=0"]);
+    cluster.until("it has no pod", || {
+        cluster
+            .kubectl(&["get", "pods", "-l", "app=wanderer", "-o", "name"])
+            .is_empty()
+    });
+    lab.sh(&node, "echo data >/srv/sqlite");
+    cluster.apply(SUSPENDED_JOB);
+    run(lab, &format!("remove-node {node} --yes")).says(
+        5,
+        &[
+            "hostPath /srv/notes (used by default/deployments/wanderer)",
+            "hostPath /srv/sqlite (used by default/jobs/report)",
+        ],
+    );
+    cluster.kubectl(&["delete", "deployment/wanderer", "job/report"]);
+    let added = run(lab, &format!("add-node {node} --yes"));
+    assert!(
+        !added
+            .says(0, &["is cordoned"])
+            .text()
+            .contains("Ready and schedulable")
+    );
     run(lab, &format!("node uncordon {node}")).says(0, &[]);
+}
+
+/// No plan can know that a pod starts on only one machine.
+fn a_node_stays_until_its_pods_run_elsewhere(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    lab.sh("node6", "mkdir /run/licence");
+    cluster.kubectl(&["cordon", "node4"]);
+    cluster.apply(&WANDERER.replace(
+        "/srv/notes, type: DirectoryOrCreate",
+        "/run/licence, type: Directory",
+    ));
+    wait_for_replicas(cluster, "deployment/wanderer", "1");
+    cluster.kubectl(&["uncordon", "node4"]);
+    run(lab, "remove-node node6 --yes --drain-timeout 60").says(
+        2,
+        &[
+            "node6 is not removed",
+            "Deployment default/wanderer has 0 of 1 pods Ready",
+        ],
+    );
+    assert!(!cluster.cordoned("node6"));
+    cluster.kubectl(&["delete", "deployment", "wanderer", "--cascade=foreground"]);
 }
 
 /// Afterwards node5 is no node.
@@ -346,8 +420,18 @@ fn a_cluster_that_was_off_for_a_year_comes_back_with_one_command() {
     lab.run(&[&["kill"], &nodes[..]].concat());
     lab.run(&["replace", "node1"]);
     lab.run(&[&["on"], &nodes[1..]].concat());
-    run(lab, "recover --yes --accept-new-host-key node1")
-        .says(0, &["kube-proxy.conf", "nothing is left to recover"]);
+    let expected = [
+        "kube-proxy.conf",
+        "no API server is ready, so nodes and workloads are not checked",
+        "nothing is left to recover",
+    ];
+    let recovery = run(lab, "recover --yes --accept-new-host-key node1");
+    assert!(
+        !recovery
+            .says(0, &expected)
+            .text()
+            .contains("were not checked")
+    );
     assert!(!run(lab, "certs list --bad").text().contains("EXPIRED"));
     let check = ClusterCheck::new(&cluster, &PLANES, &nodes).with_known_fault(STORED_LEARNER);
     check.assert_healthy("a year");

@@ -21,6 +21,11 @@ pub(crate) trait Operation {
     /// nodes before the plan, and the cluster afterwards with what it was (`steps::outcome`).
     const WATCHES_KUBERNETES: bool = true;
 
+    /// True where it must not work on a machine that has taken the address of a dead node, and isn't that node yet.
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        false
+    }
+
     /// The hosts that it may change. None: any of the inventory.
     fn list_hosts(&self) -> Option<Vec<String>> {
         None

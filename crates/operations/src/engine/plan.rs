@@ -45,6 +45,8 @@ pub(crate) struct PlanEffects {
     pub(crate) stranded_workloads: Vec<String>,
     /// Hints for the last lines.
     pub(crate) left_to_do: Vec<String>,
+    /// Kubernetes was down when the plan was made. Only the driver sets it.
+    pub(crate) is_unwatched: bool,
 }
 
 impl PlanPart {

@@ -19,7 +19,9 @@ pub(crate) struct ClaimedVolumes(Vec<(String, PersistentVolume)>);
 /// Data on the machine of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LocalVolume {
-    /// With its path, its claim and its pods.
+    /// `hostPath /srv/db`, or `PersistentVolume db at /srv/db`.
+    pub(crate) name: String,
+    /// The name, its claim and its pods.
     pub(crate) description: String,
     /// Namespace and name.
     pub(crate) claim: Option<(String, String)>,
@@ -173,6 +175,7 @@ fn describe_volume(volume: &str, claim: Option<&str>, users: &[&Pod]) -> LocalVo
     let details = Vec::from_iter(details.into_iter().flatten()).join(", ");
     let claim = claim.and_then(|claim| claim.split_once('/'));
     LocalVolume {
+        name: volume.to_owned(),
         description: format!(
             "{volume} ({})",
             if details.is_empty() {

@@ -5,6 +5,7 @@ use crate::facts::node;
 use futures::future::try_join_all;
 use kopsrun_cluster::kube::{KubeClient, Node, Pod, controller, is_ready, node_of, pod_is_ready};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Kind, resource, and the field with the number of pods that it should have.
@@ -171,6 +172,35 @@ async fn read_namespace(
     };
     let (pods, owners) = tokio::try_join!(pods, try_join_all(owners))?;
     Ok((pods, owners.concat()))
+}
+
+/// The pods that Jobs, CronJobs, and workloads that are scaled to zero have had or will have. Each has the name of its owner: `cronjobs/report`.
+///
+/// # Errors
+/// One of the lists can't be read.
+pub(crate) async fn read_idle_templates(kube: &KubeClient) -> Result<Vec<Pod>, StepFailure> {
+    let lists = [
+        ("apps", "deployments", "/spec/template/spec"),
+        ("apps", "statefulsets", "/spec/template/spec"),
+        ("batch", "jobs", "/spec/template/spec"),
+        ("batch", "cronjobs", "/spec/jobTemplate/spec/template/spec"),
+    ];
+    let each = lists.map(|(group, resource, template)| async move {
+        let all = kube
+            .objects(&format!("/apis/{group}/v1/{resource}"))
+            .await?;
+        let idle = all.iter().flatten();
+        let idle = idle.filter(|owner| owner["spec"]["replicas"].as_u64().unwrap_or(0) == 0);
+        let pods = idle.filter_map(|owner| {
+            let meta = &owner["metadata"];
+            let name = format!("{resource}/{}", meta["name"].as_str()?);
+            let meta = json!({ "name": name, "namespace": meta["namespace"] });
+            serde_json::from_value(json!({ "metadata": meta, "spec": owner.pointer(template)? }))
+                .ok()
+        });
+        Ok::<_, StepFailure>(Vec::<Pod>::from_iter(pods))
+    });
+    Ok(try_join_all(each).await?.concat())
 }
 
 fn namespace_of(workload: &str) -> Option<&str> {

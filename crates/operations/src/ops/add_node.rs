@@ -11,6 +11,7 @@ use crate::steps::join::{self, COMMAND, JoinFindings, JoinRequest, is_meant_as_n
 use crate::steps::lock_cluster;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
 use crate::steps::order::{MemberParts, NodeParts, order_steps};
+use crate::steps::outcome;
 use crate::steps::route::balancers::UpdateBalancers;
 use crate::steps::route::{self, RouteFindings};
 use crate::steps::{maintenance_cordon, readiness};
@@ -46,6 +47,11 @@ enum NewNodes {
 
 impl Operation for AddOptions {
     type Facts = AddFindings;
+
+    /// It would take the old node over with its pods, and name no volume that is lost. For a member it plans the replacement itself.
+    fn refuses_new_machines(&self, cx: &RunContext) -> bool {
+        !self.nodes.iter().any(|host| is_member(&cx.site, host))
+    }
 
     fn list_hosts(&self) -> Option<Vec<String>> {
         Some(self.nodes.clone())
@@ -124,8 +130,11 @@ impl Operation for AddOptions {
         if let Some(member) = &facts.member {
             return Ok(member.report(cx, ended).await);
         }
-        let done =
-            OperationReport::done(format!("{}: Ready and schedulable", self.nodes.join(", ")));
+        let mut done = OperationReport::done("");
+        if ended.is_done() {
+            let subject = format!("{}:", self.nodes.join(", "));
+            done = outcome::report_joined(&cx.site, &self.nodes, &subject).await;
+        }
         Ok(ended.into_report(cx, done, "the changes were rolled back"))
     }
 }

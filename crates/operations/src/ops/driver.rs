@@ -6,7 +6,7 @@ use crate::engine::{
 };
 use crate::facts::api_route;
 use crate::facts::etcd::status;
-use crate::steps::outcome::{self, ClusterWatch};
+use crate::steps::outcome::{self, ClusterWatch, NOT_WATCHED};
 use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use tracing::Instrument;
 
@@ -27,8 +27,8 @@ async fn execute_locked<O: Operation>(
 ) -> Result<OperationReport, OperationStop> {
     let observe = Box::pin(operation.observe(cx));
     let facts = observe.instrument(tracing::debug_span!("observe")).await?;
-    let plan = operation.plan(cx, &facts)?;
-    let watch = Box::pin(begin_watch(operation, cx, &plan)).await?;
+    let mut plan = operation.plan(cx, &facts)?;
+    let watch = Box::pin(begin_watch(operation, cx, &mut plan)).await?;
     show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
@@ -52,6 +52,9 @@ async fn execute_locked<O: Operation>(
     }
     if is_done {
         report = report.hints(plan.part.effects.left_to_do.clone());
+        if plan.part.effects.is_unwatched {
+            report = report.hint(Box::pin(outcome::describe_unwatched(cx)).await);
+        }
         let reconnect = async || Ok(status::open(&cx.site).await?.0);
         Box::pin(cx.delete_intents(reconnect)).await;
         overtaken::close_earlier_runs(cx, report.end)?;
@@ -63,18 +66,25 @@ async fn execute_locked<O: Operation>(
 async fn begin_watch<'a, O: Operation>(
     operation: &O,
     cx: &'a RunContext,
-    plan: &OperationPlan,
+    plan: &mut OperationPlan,
 ) -> Result<Option<ClusterWatch<'a>>, StepFailure> {
     // A run that was killed after its last step still owes the comparison.
     let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
     if !O::WATCHES_KUBERNETES || is_idle {
         return Ok(None);
     }
-    let Some(watch) = ClusterWatch::connect(cx).await else {
-        return Ok(None);
-    };
-    watch.check_machines(operation.list_hosts()).await?;
-    Ok(Some(watch))
+    // An operation that needs Kubernetes has refused already, and the others may be its repair.
+    let watch = ClusterWatch::connect(cx).await.unwrap_or_else(|_| {
+        plan.part.notes.push(NOT_WATCHED.to_owned());
+        plan.part.effects.is_unwatched = true;
+        None
+    });
+    if let Some(watch) = &watch {
+        watch
+            .check_machines(operation.list_hosts(), operation.refuses_new_machines(cx))
+            .await?;
+    }
+    Ok(watch)
 }
 
 /// The notes of the plan that the operation would have now, or its refusal. Takes no lock, shows nothing and changes nothing.
@@ -84,8 +94,8 @@ pub(crate) async fn preview<O: Operation>(
 ) -> Result<Vec<String>, OperationStop> {
     let cx = cx.for_preview();
     let facts = Box::pin(operation.observe(&cx)).await?;
-    let plan = operation.plan(&cx, &facts)?;
-    Box::pin(begin_watch(operation, &cx, &plan)).await?;
+    let mut plan = operation.plan(&cx, &facts)?;
+    Box::pin(begin_watch(operation, &cx, &mut plan)).await?;
     if plan.part.planned.is_empty() {
         let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
         if report.end != RunEnd::Done {

@@ -14,9 +14,9 @@ use futures::future::join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::{KubeClient, is_ready};
+use kopsrun_cluster::kube::{KubeClient, KubeError, cordoned_by, is_ready};
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_journal::RunEnd;
+use kopsrun_journal::{EventSink, RunEnd};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,12 +29,18 @@ const BASELINE: &str = "workloads.json";
 const STALE: SignedDuration = SignedDuration::from_hours(24);
 /// How long the cluster may take after the last step to be as it was.
 const SETTLE: Duration = Duration::from_secs(180);
+const ANNOUNCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_secs(1);
 /// The operation has connected to the hosts that it needs, so one that takes longer is down.
 const CONNECT: Duration = Duration::from_millis(500);
 const OPEN: Duration = Duration::from_secs(20);
 const AT_ONCE: usize = 64;
 const MOST_LINES: usize = 10;
+/// For the plan of a run that begins while Kubernetes is down.
+pub(crate) const NOT_WATCHED: &str =
+    "no API server is ready, so nodes and workloads are not checked";
+const STILL_DOWN: &str = "still no API server is ready; see why: kopsrun doctor";
+const NOT_COMPARED: &str = "nodes and workloads were not checked; to do that: kopsrun doctor";
 
 #[derive(Serialize, Deserialize)]
 struct WorkloadBaseline {
@@ -55,6 +61,8 @@ pub(crate) fn has_baseline(cx: &RunContext) -> bool {
 pub(crate) struct ClusterHealth {
     /// By name: whether it is Ready.
     pub(crate) nodes: BTreeMap<String, bool>,
+    /// The nodes that the inventory has. An autoscaler may delete the others at any time.
+    pub(crate) listed_nodes: BTreeSet<String>,
     /// Host and program, of etcd and the control plane.
     pub(crate) components: BTreeSet<(String, String)>,
     /// Of scheduler and controller manager, those without a leader.
@@ -71,6 +79,9 @@ impl ClusterHealth {
                 (Some(_), true) => found.push(format!("{name} is still a node")),
                 (Some(false), false) if *was_ready => {
                     found.push(format!("{name} was Ready, and is not"));
+                }
+                (None, false) if *was_ready && before.listed_nodes.contains(name) => {
+                    found.push(format!("{name} was Ready, and is no node any more"));
                 }
                 _ => {}
             }
@@ -97,39 +108,47 @@ pub(crate) struct ClusterWatch<'a> {
     kube: KubeClient,
 }
 
-/// Through the first of these hosts that answer.
-async fn open_kube(site: &ClusterSite, hosts: Vec<String>) -> Result<KubeClient, StepFailure> {
+/// Through the first of these hosts that answer. None: no host has a kubeconfig.
+async fn open_kube(
+    site: &ClusterSite,
+    hosts: Vec<String>,
+) -> Result<Option<KubeClient>, StepFailure> {
     if site.kubeconfig.is_some() {
-        return node::open(site).await;
+        return node::open(site).await.map(Some);
     }
     let questions = hosts.into_iter().map(|host| {
         let site = site.clone();
         async move { Some(Arc::new(site.host(&host).await.ok()?) as Arc<dyn HostAccess>) }
     });
     let accesses = collect_answers(Vec::from_iter(questions), CONNECT).await;
-    let opened = timeout(OPEN, KubeClient::open(accesses)).await;
-    Ok(opened.map_err(|_| StepFailure::new("no API server answers"))??)
+    match timeout(OPEN, KubeClient::open(accesses)).await {
+        Ok(Err(KubeError::NoWayIn { .. })) => Ok(None),
+        Ok(opened) => Ok(Some(opened?)),
+        Err(_) => Err(StepFailure::new("no API server answers")),
+    }
 }
 
 impl<'a> ClusterWatch<'a> {
-    /// None: there is no Kubernetes, or it doesn't answer. An operation that needs it has refused already, and the others may be its repair.
-    pub(crate) async fn connect(cx: &'a RunContext) -> Option<Self> {
-        let kube = open_kube(&cx.site, groups::control_plane_hosts(&cx.site))
-            .await
-            .ok()?;
-        node::api::readiness_of(&kube)
-            .await
-            .is_ok()
-            .then_some(Self { cx, kube })
+    /// None: there is no Kubernetes.
+    ///
+    /// # Errors
+    /// No API server is ready.
+    pub(crate) async fn connect(cx: &'a RunContext) -> Result<Option<Self>, StepFailure> {
+        let Some(kube) = open_kube(&cx.site, groups::control_plane_hosts(&cx.site)).await? else {
+            return Ok(None);
+        };
+        kube.readyz().await?;
+        Ok(Some(Self { cx, kube }))
     }
 
-    /// `hosts`: none for all of the inventory.
+    /// `hosts`: none for all of the inventory. Without `refuses_new`, a node that isn't Ready may have got a new machine.
     ///
     /// # Errors
     /// The address of one of them leads to another machine than that of its node.
     pub(crate) async fn check_machines(
         &self,
         hosts: Option<Vec<String>>,
+        refuses_new: bool,
     ) -> Result<(), StepFailure> {
         let site = &self.cx.site;
         let hosts = hosts.unwrap_or_else(|| groups::planes_and_workers(site).into_iter().collect());
@@ -144,9 +163,10 @@ impl<'a> ClusterWatch<'a> {
             // A node that is Ready has a machine, and that is worth waiting for.
             let limit = if is_ready(own) { OPEN } else { CONNECT };
             match site.host_within(host, limit).await {
-                Some(Ok(remote)) => {
+                Some(Ok(remote)) if refuses_new || is_ready(own) => {
                     own_machine::check_machine(&self.kube, (own, &nodes), &remote).await
                 }
+                Some(Ok(remote)) => own_machine::refuse_other_node(own, &nodes, &remote).await,
                 _ => Ok(()),
             }
         });
@@ -218,7 +238,11 @@ impl<'a> ClusterWatch<'a> {
         let stalled = controllers::find_stalled(kube, PAUSE * 3, self.cx.wait().uninterruptible());
         let (components, objects, stalled) = tokio::join!(join_all(components), objects, stalled);
         let (nodes, workloads) = objects?;
+        let site = &self.cx.site;
+        let listed = groups::planes_and_workers(site).into_iter();
+        let listed = listed.filter_map(|host| node::find(site, &nodes, &host));
         Ok(ClusterHealth {
+            listed_nodes: listed.map(|one| node::name(one).to_owned()).collect(),
             nodes: nodes
                 .iter()
                 .map(|one| (node::name(one).to_owned(), is_ready(one)))
@@ -241,6 +265,7 @@ impl<'a> ClusterWatch<'a> {
             planes.extend(effects.new_planes.iter().cloned());
             // The first client may know only hosts that have left, and an old certificate.
             let kube = open_kube(&self.cx.site, planes).await?;
+            let kube = kube.ok_or_else(|| StepFailure::new("no control-plane host answers"))?;
             let mut servers =
                 Vec::from_iter(before.components.iter().map(|(host, _)| host.clone()));
             servers.dedup();
@@ -277,11 +302,17 @@ impl<'a> ClusterWatch<'a> {
                 .hints(shorten_list(worse).map(|line| format!("worse than before: {line}")));
         }
         let mut wait = self.cx.wait().begin("the cluster to be as it was");
+        let mut is_announced = false;
         let (worse, short) = loop {
             let (worse, short) = self.compare_once(before, effects).await;
             let Some(first) = worse.first().filter(|_| wait.duration() < SETTLE) else {
                 break (worse, short);
             };
+            // The live line is only on a terminal.
+            if wait.duration() > ANNOUNCE && !std::mem::replace(&mut is_announced, true) {
+                let text = format!("waiting up to {} s, because {first}", SETTLE.as_secs());
+                self.cx.inform(None, text);
+            }
             if wait.pause(PAUSE, first).await.is_err() {
                 break (worse, short);
             }
@@ -306,9 +337,37 @@ pub(crate) fn report_outcome(
         .hints(done.next)
 }
 
-/// The hint is a line of [`report_outcome`] about a workload, which a later operation makes obsolete.
-pub(crate) fn is_about_workload(hint: &str) -> bool {
-    hint.contains(" pods Ready: ")
+/// The last hint of a run that began while Kubernetes was down.
+pub(crate) async fn describe_unwatched(cx: &RunContext) -> &'static str {
+    (ClusterWatch::connect(cx).await).map_or(STILL_DOWN, |_| NOT_COMPARED)
+}
+
+/// The last lines for hosts whose nodes have joined, or were there already: such a node keeps the cordon that a person gave it.
+pub(crate) async fn report_joined(
+    site: &ClusterSite,
+    hosts: &[String],
+    subject: &str,
+) -> OperationReport {
+    let nodes = match open_kube(site, groups::control_plane_hosts(site)).await {
+        Ok(Some(kube)) => kube.nodes().await.ok(),
+        _ => None,
+    };
+    let is_cordoned = |host: &&String| {
+        let own = nodes.as_ref().and_then(|all| node::find(site, all, host));
+        own.is_some_and(|own| cordoned_by(own).is_some())
+    };
+    let cordoned = Vec::from_iter(hosts.iter().filter(is_cordoned));
+    if nodes.is_some() && cordoned.is_empty() {
+        return OperationReport::done(format!("{subject} Ready and schedulable"));
+    }
+    let hint =
+        |host| format!("{host} is cordoned; to let it take pods: kopsrun node uncordon {host}");
+    OperationReport::done(format!("{subject} Ready")).hints(cordoned.into_iter().map(hint))
+}
+
+/// The hint is a line of the driver about the cluster's health, which a later operation makes obsolete.
+pub(crate) fn is_about_health(hint: &str) -> bool {
+    [NOT_COMPARED, STILL_DOWN].contains(&hint) || hint.contains(" pods Ready: ")
 }
 
 pub(crate) fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
@@ -319,20 +378,27 @@ pub(crate) fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = Strin
         .chain((more > 0).then(|| format!("and {more} more")))
 }
 
-/// Between two nodes: waits until these workloads are as Ready as before the run's first change.
+/// Waits until these workloads are as Ready as before the run's first change. `otherwise`: what follows if they aren't, as a clause.
 ///
 /// # Errors
-/// One isn't after `limit`.
+/// One isn't after `limit`, or they are not known.
 pub(crate) async fn wait_for_workloads(
     cx: &RunContext,
     kube: &KubeClient,
     names: &BTreeSet<String>,
     limit: Duration,
+    otherwise: &str,
 ) -> Result<(), StepFailure> {
     let baseline = read_intent::<WorkloadBaseline>(&cx.site, cx.run.id(), BASELINE)?;
-    let Some(baseline) = baseline.filter(|_| !names.is_empty()) else {
+    if names.is_empty() {
         return Ok(());
-    };
+    }
+    let baseline = baseline.ok_or_else(|| {
+        StepFailure::new(format!(
+            "{otherwise}, because the workloads could not be read at the start"
+        ))
+        .hint("run this command again")
+    })?;
     let look = async || {
         let read = async { WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await };
         // An API server may restart meanwhile.
@@ -345,7 +411,7 @@ pub(crate) async fn wait_for_workloads(
     };
     let late = |why| {
         StepFailure::new(format!(
-            "no further node is drained, because after {} s {why}",
+            "{otherwise}, because after {} s {why}",
             limit.as_secs()
         ))
         .hint("find the cause: kopsrun doctor")
@@ -393,5 +459,18 @@ mod tests {
         );
         now.nodes = [("b".to_owned(), true)].into();
         assert!(now.find_regressions(&before, &removal).is_empty());
+    }
+
+    #[test]
+    fn only_a_node_of_the_inventory_must_not_vanish() {
+        let before = ClusterHealth {
+            nodes: [("own".to_owned(), true), ("scaled".to_owned(), true)].into(),
+            listed_nodes: ["own".to_owned()].into(),
+            ..ClusterHealth::default()
+        };
+        assert_eq!(
+            ClusterHealth::default().find_regressions(&before, &PlanEffects::default()),
+            ["own was Ready, and is no node any more"]
+        );
     }
 }

@@ -2,10 +2,10 @@
 
 use super::{internal_addresses, name};
 use crate::engine::StepFailure;
-use crate::facts::host::list_addresses;
+use crate::facts::host::{list_addresses, read_machine_id};
 use crate::facts::kubelet;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready, machine_id};
+use kopsrun_cluster::kube::{KubeClient, Node, is_on, machine_id};
 
 #[derive(Debug, PartialEq, Eq)]
 enum MachineOwner<'a> {
@@ -42,8 +42,7 @@ async fn read_owner<'a>(
     nodes: &'a [Node],
     remote: &RemoteHost,
 ) -> Result<MachineOwner<'a>, StepFailure> {
-    let id = remote.query(&["cat", "/etc/machine-id"]).await?.output;
-    let id = id.trim();
+    let id = &read_machine_id(remote).await?;
     if is_on(own, id) && nodes.iter().filter(|node| is_on(node, id)).count() == 1 {
         return Ok(MachineOwner::Own);
     }
@@ -82,7 +81,7 @@ pub(crate) async fn refuse_other_node(
 }
 
 /// # Errors
-/// The machine is that of another node, or the node is Ready on another machine. One that isn't Ready may just have got a new one.
+/// The machine is not that of this node.
 pub(crate) async fn check_machine(
     kube: &KubeClient,
     (own, nodes): (&Node, &[Node]),
@@ -91,7 +90,6 @@ pub(crate) async fn check_machine(
     let whose = match read_owner(own, nodes, remote).await? {
         MachineOwner::Own => return Ok(()),
         MachineOwner::OtherNode(other) => format!("the machine of the node {other}"),
-        _ if !is_ready(own) => return Ok(()),
         MachineOwner::Successor => {
             // A kubelet reports a new machine id only after its restart.
             let authority = kubelet::read_authority(remote).await?;

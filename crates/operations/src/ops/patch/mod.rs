@@ -75,6 +75,10 @@ impl PatchFindings {
 impl Operation for PatchOptions {
     type Facts = PatchFindings;
 
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        true
+    }
+
     fn list_hosts(&self) -> Option<Vec<String>> {
         Some(self.rolling.hosts.clone())
     }

@@ -95,7 +95,7 @@ impl RecoverOptions {
             done.hints.retain(|hint| !hint.ends_with(&command));
             done.hints.extend(report.next);
             done.hints.retain(|hint| {
-                !hint.ends_with("kopsrun recover") && !outcome::is_about_workload(hint)
+                !hint.ends_with("kopsrun recover") && !outcome::is_about_health(hint)
             });
             has_begun |= !matches!(action, RecoveryAction::RenewCerts(_));
             done.actions.push(action);

@@ -16,6 +16,7 @@ use crate::facts::node;
 use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
 use crate::steps::order::{MemberParts, NodePlacement, order_steps};
+use crate::steps::outcome;
 use crate::steps::{drain, host_key, join, readiness, remove, route};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{RunEnd, RunState};
@@ -166,10 +167,11 @@ impl Operation for ReplaceOptions {
             return Ok(member.report(cx, ended).await);
         }
         let (old, new) = self.hosts();
+        let mut done = OperationReport::done("");
         if ended.is_done() {
             node::forget_facts(cx, new);
+            done = outcome::report_joined(&cx.site, &[new.to_owned()], &format!("{new} is")).await;
         }
-        let done = OperationReport::done(format!("{new} is Ready and schedulable"));
         Ok(ended.into_report(cx, done, &format!("the changes to {old} were rolled back")))
     }
 }

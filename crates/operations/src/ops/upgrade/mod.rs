@@ -90,6 +90,10 @@ pub(crate) struct UpgradeFindings {
 impl Operation for UpgradeOptions {
     type Facts = UpgradeFindings;
 
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        true
+    }
+
     fn list_hosts(&self) -> Option<Vec<String>> {
         Some(self.rolling.hosts.clone())
     }

@@ -33,6 +33,7 @@ impl RemoveFindings {
             host: facts.node.clone(),
             node: facts.node.clone(),
             remote: None,
+            is_retired: false,
             plane: facts.plane,
             etcd_units: Vec::new(),
             membership: facts.membership.as_ref().map(|_| EtcdMembership {

@@ -4,12 +4,12 @@ use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::{PlanEffects, StepFailure};
 use crate::facts::node::{self, selector::HOSTNAME};
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
-use crate::facts::workloads::pod_label;
+use crate::facts::workloads::{pod_label, read_idle_templates};
 use crate::steps::drain::DOWNTIME_HINT;
 use crate::steps::drain::placement::{PodPlacement, StrandedPod};
 use crate::wording::list_some;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, controller, node_of};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeLosses {
@@ -30,8 +30,13 @@ fn is_of_kind(pod: &Pod, wanted: &str) -> bool {
     controller(pod).is_some_and(|(kind, _)| kind == wanted)
 }
 
-/// Directories with data of pods that may have run on this machine, also of those that an earlier drain has moved away.
+/// Files and directories with data of pods that may have run on this machine, also of those that an earlier drain has moved away,
+/// and of workloads that have no pod now.
+///
+/// # Errors
+/// The workloads or the machine can't be read.
 pub(super) async fn find_left_behind(
+    kube: &KubeClient,
     remote: &RemoteHost,
     pods: &[Pod],
     volumes: &ClaimedVolumes,
@@ -39,26 +44,28 @@ pub(super) async fn find_left_behind(
     let movable = pods
         .iter()
         .filter(|pod| !is_of_kind(pod, "DaemonSet") && !is_of_kind(pod, "Node"));
-    let mut candidates = volumes.list_unpinned(&Vec::from_iter(movable));
+    let idle = read_idle_templates(kube).await?;
+    let mut candidates = volumes.list_unpinned(&Vec::from_iter(movable.chain(&idle)));
     // No other word may reach `find`, which would take it for an expression.
     candidates.retain(|(path, _)| path.starts_with('/'));
     if candidates.is_empty() {
         return Ok(Vec::new());
     }
-    let mut argv = vec!["find", "-H"];
+    // A path that is missing fails `find` too. The root is always found, so it shows that `find` has worked.
+    let mut argv = vec!["find", "-H", "/"];
     argv.extend(candidates.iter().map(|(path, _)| *path));
-    argv.extend([
-        "-maxdepth",
-        "0",
-        "-type",
-        "d",
-        "!",
-        "-empty",
-        "-printf",
-        "=%p\\n",
-    ]);
+    argv.extend(r"-maxdepth 0 -type d,f ! -empty -printf =%p\n".split(' '));
     let found = remote.query(&argv).await?.output;
     let found = Vec::from_iter(found.lines().filter_map(|line| line.strip_prefix('=')));
+    if !found.contains(&"/") {
+        let host = &remote.name;
+        return Err(StepFailure::new(format!(
+            "the hostPath volumes on {host} can't be checked for data: `find` has failed"
+        ))
+        .hint(format!(
+            "install GNU findutils on {host}, then run this command again"
+        )));
+    }
     candidates.retain(|(path, _)| found.contains(path));
     Ok(candidates.into_iter().map(|(_, volume)| volume).collect())
 }
@@ -124,13 +131,8 @@ impl NodeLosses {
 
     /// Their pods run elsewhere, so they keep their claims and have to stay Ready.
     pub(super) fn add_volumes(&mut self, left_behind: Vec<LocalVolume>) {
-        let name = |volume: &LocalVolume| volume.description.split(" (").next().map(str::to_owned);
         for volume in left_behind {
-            if !self
-                .volumes
-                .iter()
-                .any(|known| name(known) == name(&volume))
-            {
+            if !self.volumes.iter().any(|known| known.name == volume.name) {
                 self.volumes.push(LocalVolume {
                     claim: None,
                     workloads: Default::default(),
@@ -146,7 +148,7 @@ impl NodeLosses {
 }
 
 /// The node comes back under its name.
-fn comes_back(options: &RemoveOptions) -> bool {
+pub(super) fn comes_back(options: &RemoveOptions) -> bool {
     options.replaced && options.successor.is_none()
 }
 
@@ -270,7 +272,7 @@ impl RemoveFacts {
                 .stranded_workloads
                 .extend(volume.workloads.iter().cloned());
             let again = volume.claim.iter().map(|(namespace, name)| {
-                format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods")
+                format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume")
             });
             let (what, again) = (&volume.description, String::from_iter(again));
             effects.left_to_do.push(format!(

@@ -87,6 +87,8 @@ pub(crate) struct RemoveContext {
     node: String,
     /// The machine; none where it can't be reached.
     remote: Option<RemoteHost>,
+    /// The node doesn't come back.
+    is_retired: bool,
     /// It is of the control plane.
     plane: bool,
     /// The units of its etcd members, without `.service`.
@@ -189,6 +191,7 @@ pub(crate) async fn observe(
         kube: kube.clone(),
         remote,
         etcd_units,
+        is_retired: options.goal == RemoveGoal::Remove && !losses::comes_back(&options),
         plane: facts.plane || facts.member,
         membership,
         drain: options.drain.clone(),
@@ -275,7 +278,7 @@ async fn collect_facts(
     if options.goal == RemoveGoal::Remove {
         at_stake.attachments = kube.attached_volumes(node).await?;
         if let Some(remote) = remote.as_ref().filter(|_| !other_machine) {
-            let left_behind = losses::find_left_behind(remote, &everywhere, &volumes);
+            let left_behind = losses::find_left_behind(kube, remote, &everywhere, &volumes);
             at_stake.add_volumes(left_behind.await?);
         }
     }

@@ -1,8 +1,10 @@
 use super::*;
 
-use crate::facts::volumes::LocalVolume;
+use crate::facts::volumes::{ClaimedVolumes, LocalVolume};
 use crate::steps::drain::placement::StrandedPod;
 use crate::test_cluster::TestCluster;
+use crate::test_objects::{make_node, make_pod};
+use serde_json::json;
 
 fn worker() -> RemoveFacts {
     RemoveFacts::for_test("node4")
@@ -151,6 +153,7 @@ fn control_planes_and_full_clusters_are_refused() {
 fn data_that_still_exist_are_given_up_only_with_consent() {
     let mut facts = worker();
     facts.at_stake.volumes.push(LocalVolume {
+        name: "PersistentVolume db".to_owned(),
         description: "PersistentVolume db".to_owned(),
         claim: Some(("default".to_owned(), "data".to_owned())),
         workloads: BTreeSet::new(),
@@ -193,6 +196,31 @@ fn data_that_still_exist_are_given_up_only_with_consent() {
         )
         .contains("PersistentVolume db")
     );
+}
+
+#[test]
+fn what_stays_on_the_node_is_named_and_needs_no_consent() {
+    let own = |app: &str, kind: &str| {
+        let spec = json!({
+            "volumes": [{ "name": "data", "hostPath": { "path": format!("/srv/{app}") } }],
+            "containers": [{ "name": app, "volumeMounts": [{ "name": "data", "mountPath": "/data" }] }],
+        });
+        let mut pod = make_pod(app, "node4", spec);
+        kind.clone_into(&mut pod.metadata.owner_references.as_mut().expect("an owner")[0].kind);
+        pod
+    };
+    let (nodes, volumes) = ([make_node("node4", json!({}))], ClaimedVolumes::default());
+    let pods = [own("agent", "DaemonSet"), own("router", "Node")];
+    let mut facts = worker();
+    facts.at_stake = NodeLosses::find(&remove(), "node4", (&nodes, &pods, &volumes), &[]);
+    let notes = plan(&facts, &remove()).expect("a plan").notes.join("\n");
+    for wanted in [
+        "hostPath /srv/agent",
+        "hostPath /srv/router",
+        "manifests: default/router-node4",
+    ] {
+        assert!(notes.contains(wanted), "{wanted}: {notes}");
+    }
 }
 
 /// A drain may be of some pods; who removes a node loses the others too, without a word.

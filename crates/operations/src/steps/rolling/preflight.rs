@@ -44,7 +44,8 @@ impl RollingContext {
         let mut moved = self.progress.moved.lock().await;
         if !settings.allow_downtime {
             let limit = self.options.ready_timeout.0;
-            outcome::wait_for_workloads(&self.cx, &self.kube, &(&*moved | &moving), limit).await?;
+            let (names, otherwise) = (&*moved | &moving, "no further node is drained");
+            outcome::wait_for_workloads(&self.cx, &self.kube, &names, limit, otherwise).await?;
         }
         *moved = moving;
         let first = wave.first().map_or("", |target| &target.name);

@@ -2,11 +2,17 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::steps::drain;
+use crate::facts::workloads::workload_name;
+use crate::steps::drain::{self, placement::list_spreads};
+use crate::steps::outcome;
 use crate::steps::remove::RemoveContext;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Pods that a silent kubelet was asked to end count as gone, and again as there once it speaks: its host may just restart.
 const FLAPS: usize = 5;
+/// New pods get at least so long to be Ready, however short `--drain-timeout` is.
+const START: Duration = Duration::from_secs(60);
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("evict the pods from {node}, respecting PodDisruptionBudgets");
@@ -37,5 +43,14 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
             break;
         }
     }
-    Ok(())
+    if !removal.is_retired || settings.allow_downtime {
+        return Ok(());
+    }
+    // The plan doesn't know every rule of the scheduler, and now the node can still take its pods back.
+    // A topology spread counts the node until it is deleted, so such pods may have to wait for that.
+    let pods = pods.iter().filter(|pod| list_spreads(pod).next().is_none());
+    let names = BTreeSet::from_iter(pods.filter_map(workload_name));
+    let limit = Duration::from_secs(settings.timeout).max(START);
+    let otherwise = format!("{} is not removed", removal.node);
+    outcome::wait_for_workloads(&removal.cx, &removal.kube, &names, limit, &otherwise).await
 }
