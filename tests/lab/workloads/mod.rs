@@ -199,13 +199,9 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     assert_eq!(cluster.kubelets(), [NEW, OLD, OLD, OLD].join(" "));
     run(lab, "doctor").says(2, &["no kube-scheduler is at work"]);
     run(lab, "node drain node4 --yes").says(5, &["no kube-scheduler is at work"]);
-    let recovery = run(lab, "recover --yes");
-    assert_ne!(recovery.code, 0, "{}", recovery.text());
-    assert!(
-        recovery.text().contains("systemctl status kube-scheduler"),
-        "{}",
-        recovery.text()
-    );
+    // Its message depends on whether it has seen the scheduler between two crashes.
+    let recovery = run(lab, "recover --yes").says(2, &[]).text();
+    assert!(!recovery.contains("kopsrun recover"), "{recovery}");
     lab.sh("node1", "sed -i 's|--config=/missing.yaml ||' /etc/systemd/system/kube-scheduler.service; systemctl daemon-reload");
 
     cluster.kubectl(&["patch", "configmap", "shop", "-p", r#"{"data": null}"#]);
