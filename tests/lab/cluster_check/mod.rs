@@ -61,12 +61,12 @@ impl<'a> ClusterCheck<'a> {
     #[track_caller]
     pub fn assert_healthy(&self, after: &str) {
         let mut findings = self.findings();
-        // After an outage, kube-proxy and other clients of Go wait up to a minute before they ask again. A look that began within that
-        // minute may last to its end, so the one that counts begins after it.
+        // After an outage, kube-proxy and other clients of Go wait up to a minute before they ask again. A kubelet learns only then that its
+        // node is NotReady, and corrects that with its next report. A look that began earlier may last long, so the one that counts begins after that.
         let begin = Instant::now();
         let mut is_last = false;
         while !findings.is_empty() && !is_last {
-            is_last = begin.elapsed() > Duration::from_secs(60);
+            is_last = begin.elapsed() > Duration::from_secs(90);
             eprintln!("after {after}, not yet: {findings:?}");
             std::thread::sleep(Duration::from_secs(1));
             findings = self.findings();
