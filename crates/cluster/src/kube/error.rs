@@ -52,7 +52,12 @@ impl KubeError {
     pub fn is_final(&self) -> bool {
         match self {
             // 503: it has lost etcd, or is about to stop.
-            Self::Api { status, .. } => status.code != 503 && !self.asked_a_learner(),
+            // With --shutdown-send-retry-after it says that with 429.
+            Self::Api { status, .. } => {
+                status.code != 503
+                    && !status.message.contains("apiserver is shutting down")
+                    && !self.asked_a_learner()
+            }
             Self::Config(_) | Self::Refused(_) => true,
             _ => false,
         }
@@ -63,7 +68,8 @@ impl KubeError {
         matches!(self, Self::Api { status, .. } if status.message.contains("not supported for learner"))
     }
 
-    pub(super) fn code(&self) -> u16 {
+    /// The HTTP status of the answer; 0 without one.
+    pub fn code(&self) -> u16 {
         match self {
             Self::Api { status, .. } => status.code,
             _ => 0,
