@@ -69,6 +69,7 @@ pub use kopsrun_cluster::machine::ComponentConfig;
 pub use read_file::PlainFile;
 pub use restore::{PartialRestore, RestoreOptions, restore, same_authorities, select_entries};
 pub use roles::{ControlPlaneArchive, HostRoles, RolesOfHosts};
+pub use secrets_at_rest::{ProviderKey, key_of_value};
 pub use set_directory::SetDirectory;
 pub use sign::{SetSigner, is_fingerprint};
 pub use verification::{ApiServerReads, DrillVerification, RecoveryTime};

@@ -12,10 +12,10 @@ use std::path::Path;
 const KMS: &str = "kms";
 
 /// A provider such as `aescbc`, and the name of one of its keys.
-pub(crate) type ProviderKey = (String, String);
+pub type ProviderKey = (String, String);
 
 /// An encrypted value begins with `k8s:enc:PROVIDER:VERSION:NAME:`.
-pub(crate) fn key_of_value(value: &[u8]) -> Option<ProviderKey> {
+pub fn key_of_value(value: &[u8]) -> Option<ProviderKey> {
     let rest = value.strip_prefix(b"k8s:enc:")?;
     let mut parts = rest[..rest.len().min(300)].split(|byte| *byte == b':');
     let (provider, name) = (parts.next()?, parts.nth(1)?);

@@ -238,7 +238,7 @@ pub(super) fn read<'a>(
 
 /// Returns the resource of a key such as /registry/pods/NAMESPACE/NAME or /registry/GROUP/PLURAL/…. Nodes, services and endpoints have
 /// historical names (kubernetes pkg/registry, `storage_factory.go`).
-pub(super) fn resource(key: &[u8]) -> String {
+pub fn resource(key: &[u8]) -> String {
     let text = String::from_utf8_lossy(key);
     let mut parts = text.split('/').skip(1);
     if parts.next() != Some("registry") {

@@ -11,6 +11,6 @@ mod save;
 pub use bbolt::BoltError;
 pub use check::{CheckedSnapshot, StoredDatabase, check, read_database};
 pub use import::import;
-pub use keyspace::{SnapshotSummary, StoredCluster, StoredMember};
+pub use keyspace::{SnapshotSummary, StoredCluster, StoredMember, resource};
 pub(super) use save::snapshot_into;
 pub use save::{FILE, SnapshotMember, member_entry, take, take_with_encryption};

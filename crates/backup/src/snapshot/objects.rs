@@ -171,7 +171,10 @@ impl BoltVisitor for LatestKeys {
 }
 
 /// How many objects at the latest revision each key of the API servers has encrypted.
-pub(crate) fn count_encrypted(path: &Path) -> Result<BTreeMap<ProviderKey, u64>, BoltError> {
+///
+/// # Errors
+/// The file is no etcd database.
+pub fn count_encrypted(path: &Path) -> Result<BTreeMap<ProviderKey, u64>, BoltError> {
     let mut all = EncryptedObjects::default();
     walk(path, &mut all)?;
     let mut counts = BTreeMap::new();

@@ -16,6 +16,39 @@ const WRITERS: usize = 64;
 const FILLER: &str = "/kopsrun/revision";
 
 impl EtcdCluster {
+    /// Calls `visit` with each key below a prefix that ends in `/`, and with its value. Each page is read at the latest revision.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
+    pub async fn scan(
+        &self,
+        prefix: &str,
+        mut visit: impl FnMut(&[u8], &[u8]),
+    ) -> Result<(), EtcdError> {
+        // A value has at most 1.5 MiB.
+        const PAGE: i64 = 100;
+        let end = &format!("{}0", prefix.trim_end_matches('/'));
+        let mut next = prefix.as_bytes().to_vec();
+        loop {
+            let from = &next;
+            let page = self.call_any_member("read keys", CALL, |client| async move {
+                let options = GetOptions::new().with_range(end.as_str()).with_limit(PAGE);
+                let mut client = client.kv_client().max_decoding_message_size(256 << 20);
+                client.get(from.as_slice(), Some(options)).await
+            });
+            let page = page.await?;
+            for pair in page.kvs() {
+                visit(pair.key(), pair.value());
+            }
+            match page.kvs().last() {
+                Some(last) if page.more() && last.key() >= next.as_slice() => {
+                    next = [last.key(), &[0]].concat();
+                }
+                _ => return Ok(()),
+            }
+        }
+    }
+
     /// Returns the latest revision, and the number of keys at it.
     ///
     /// # Errors

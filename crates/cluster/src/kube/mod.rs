@@ -13,6 +13,7 @@ mod node;
 mod node_annotation;
 mod optimistic_write;
 mod pod;
+mod request;
 mod serving_certificate;
 mod temporary_account;
 mod tunnel_connector;
@@ -28,6 +29,7 @@ pub use node::{
 };
 pub use optimistic_write::WriteResult;
 pub use pod::{DisruptionBudget, EvictionResult, controller, node_of, pod_is_ready};
+pub use request::KubeIdentity;
 pub use temporary_account::TemporaryAccount;
 
 use crate::RemoteHostError;
@@ -61,6 +63,8 @@ pub struct KubeClient {
     client: Client,
     /// It is `None` with a kubeconfig on the controller.
     dialer: Option<FailoverDialer>,
+    /// What the client of the dialer was made of.
+    config: Option<Arc<Config>>,
     /// The CA certificates (DER) that verify the API servers.
     authorities: Arc<[Vec<u8>]>,
 }
@@ -81,7 +85,8 @@ impl KubeClient {
         let kube = Self {
             client,
             dialer: Some(dialer),
-            authorities: config.root_cert.unwrap_or_default().into(),
+            authorities: config.root_cert.clone().unwrap_or_default().into(),
+            config: Some(Arc::new(config)),
         };
         kube.version().await?;
         Ok(kube)
@@ -121,6 +126,7 @@ impl KubeClient {
                 .with_layer(&MapResponseLayer::new(answer_limit::limit_body))
                 .build(),
             dialer: None,
+            config: None,
             authorities,
         };
         kube.version().await?;
@@ -136,6 +142,7 @@ impl KubeClient {
         Self {
             client: Client::new(refuse, "default"),
             dialer: None,
+            config: None,
             authorities: Arc::default(),
         }
     }
@@ -176,7 +183,11 @@ impl KubeClient {
         self.text("/metrics").await
     }
 
-    async fn text(&self, path: &str) -> Result<String, KubeError> {
+    /// Returns the answer of a path that has no object, such as `/livez`.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
+    pub async fn text(&self, path: &str) -> Result<String, KubeError> {
         let what = format!("get {path}");
         let ask = self.call(&what, || async {
             let request = http::Request::get(path).body(Vec::new());

@@ -280,6 +280,7 @@ mod tests {
         let kube = KubeClient {
             client: Client::new(server, "default"),
             dialer: None,
+            config: None,
             authorities: Vec::new().into(),
         };
         let pod =

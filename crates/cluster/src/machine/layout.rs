@@ -26,6 +26,10 @@ pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 pub const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 pub const KUBEADM_KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 pub const KUBEADM_INSTANCE_CONFIG: &str = "/var/lib/kubelet/instance-config.yaml";
+/// The inventory's patches, which each `kubeadm upgrade` has to get.
+pub const KUBEADM_PATCHES: &str = "/etc/kubernetes/kopsrun-patches";
+/// Has the encryption configuration that kopsrun writes, and the keys that a rotation has retired.
+pub const ENCRYPTION_DIR: &str = "/etc/kubernetes/encryption";
 /// Where kubespray keeps what it gives to kubeadm.
 pub const KUBEADM_CONFIG: &str = "/etc/kubernetes/kubeadm-config.yaml";
 
@@ -56,6 +60,7 @@ pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     SUPER_ADMIN_KUBECONFIG,
     CONTROLLER_MANAGER_KUBECONFIG,
     SCHEDULER_KUBECONFIG,
+    ENCRYPTION_DIR,
     "/etc/kubernetes/enc",
     "/etc/kubernetes/encryption-config.yaml",
     "/etc/kubernetes/encryption-provider-config.yaml",

@@ -7,19 +7,21 @@ use crate::{RemoteHost, RemoteHostError, quote};
 /// The prefix of the directory `$unpacked`.
 pub const UNPACKED_PROGRAMS: &str = "/var/lib/kopsrun-programs.";
 
-/// Since 3.6 `etcdctl` can't restore. Of an image, the programs are copied out; it is never started.
-const FIND: &str = r#"found=; unpacked=
-fits() { [ -x "$1/etcd" ] && { [ -z "$release" ] || "$1/etcd" --version | grep -q "Version: $release$"; } &&
-  { [ -x "$1/etcdutl" ] || ETCDCTL_API=3 "$1/etcdctl" snapshot restore --help 2>&1 | grep -q data-dir; } && found=$1; }
-take() { cp "$1"/usr/local/bin/etcd "$1"/usr/local/bin/etcd?tl "$unpacked/"; }
+/// Defines the shell function `unpack IMAGE`. It copies `$programs` out of an image of the host into `$unpacked`, and never starts it.
+pub const UNPACK_IMAGE: &str = r#"take() { for p in $programs; do cp "$1/usr/local/bin/$p" "$unpacked/"; done; }
 unpack() {
-  rm -f "$unpacked"/etcd*
+  for p in $programs; do rm -f "$unpacked/$p"; done
   if mkdir -p "$unpacked/image" && ctr -n k8s.io images mount "$1" "$unpacked/image"; then
     take "$unpacked/image"; ctr -n k8s.io images unmount --rm "$unpacked/image" || ctr -n k8s.io images unmount "$unpacked/image"
-  elif docker image inspect "$1" && c=$(docker create "$1" etcd); then
-    for p in etcd etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" "$unpacked/"; done; docker rm "$c"
+  elif docker image inspect "$1" && c=$(docker create "$1" none); then
+    for p in $programs; do docker cp -L "$c:/usr/local/bin/$p" "$unpacked/"; done; docker rm "$c"
   elif m=$(podman image mount "$1"); then take "$m"; podman image unmount "$1"; fi
-} >/dev/null 2>&1
+} >/dev/null 2>&1"#;
+
+/// Since 3.6 `etcdctl` can't restore.
+const FIND: &str = r#"found=; unpacked=; programs='etcd etcdctl etcdutl'
+fits() { [ -x "$1/etcd" ] && { [ -z "$release" ] || "$1/etcd" --version | grep -q "Version: $release$"; } &&
+  { [ -x "$1/etcdutl" ] || ETCDCTL_API=3 "$1/etcdctl" snapshot restore --help 2>&1 | grep -q data-dir; } && found=$1; }
 for d; do ! fits "$d" || break; done
 if [ -z "$found" ] && [ -n "$images" ]; then
   unpacked=$(mktemp -d "$prefix"XXXXXXXX) || exit 1
@@ -61,7 +63,7 @@ pub async fn find_programs_script(
         .chain(state.and_then(|state| state.config.image.as_deref()));
     let images: Vec<&str> = images.filter(|image| !image.starts_with('-')).collect();
     Ok(format!(
-        "prefix={UNPACKED_PROGRAMS}; release={}; images={}; set -- {}\n{FIND}",
+        "prefix={UNPACKED_PROGRAMS}; release={}; images={}; set -- {}\n{UNPACK_IMAGE}\n{FIND}",
         quote(release),
         quote(&images.join(" ")),
         directories.join(" ")
