@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 7] = [
         "Nodes",
         "add-node replace-node remove-node node upgrade patch bundle",
     ),
-    ("Data", "backup restore recover rebuild etcd certs"),
+    ("Data", "backup restore recover rebuild etcd certs secrets"),
     (
         "Playbooks",
         "play exec lint inventory facts vault doc config",

@@ -19,6 +19,7 @@ compares the cluster with the inventory, and shows one plan:
 - nodes get their node_labels and node_taints
 - with --prune, nodes and etcd members that the inventory lacks are removed
 - certificates that expire soon are renewed
+- flags, kubelet settings and add-ons are changed, one node at a time
 - nodes are upgraded to kube_version; a downgrade is refused
 
 It repairs nothing: an unreachable host stops it, unless --limit leaves that
@@ -53,9 +54,12 @@ pub(crate) struct ApplyArgs {
     /// Release to use for an intermediate minor version (one for each)
     #[arg(long, value_name = "VERSION", value_delimiter = ',')]
     via: Vec<String>,
-    /// Let kubeadm undo changes that were made by hand on the nodes
+    /// Overwrite settings that were changed by hand on the nodes
     #[arg(long)]
     discard_edits: bool,
+    /// Do not try the new control plane on a copy of the data first
+    #[arg(long)]
+    without_trial: bool,
     #[command(flatten)]
     rolling: RollingArgs,
 }
@@ -72,6 +76,7 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
         renew_within: args.renew_within,
         via: args.via.clone(),
         discard_edits: args.discard_edits,
+        without_trial: args.without_trial,
         rolling: args.rolling.options(&site, context)?,
     };
     if !options.is_limited {

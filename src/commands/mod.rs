@@ -31,6 +31,7 @@ mod replace_node;
 mod restore;
 mod resume;
 mod runs;
+mod secrets;
 #[cfg(feature = "daemons")]
 mod serve;
 mod status;
@@ -64,6 +65,7 @@ pub(crate) enum CliCommand {
     Rebuild(rebuild::RebuildArgs),
     Etcd(etcd::EtcdArgs),
     Certs(certs::CertsArgs),
+    Secrets(secrets::SecretsArgs),
     Access(access::AccessArgs),
     Init(Box<init::InitArgs>),
     Inventory(inventory::InventoryArgs),
@@ -117,6 +119,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Rebuild(args) => rebuild::run(args, context),
         CliCommand::Etcd(args) => etcd::run(args, context),
         CliCommand::Certs(args) => certs::run(args, context),
+        CliCommand::Secrets(args) => secrets::run(args, context),
         CliCommand::Facts(args) => facts::run(args, context),
         CliCommand::Resume(args) => resume::run(args, context),
         #[cfg(feature = "daemons")]

@@ -56,6 +56,9 @@ pub(crate) struct UpgradeArgs {
     /// Let kubeadm undo changes that were made by hand on the nodes
     #[arg(long, conflicts_with = "back")]
     discard_edits: bool,
+    /// Do not try the new control plane on a copy of the data first
+    #[arg(long, conflicts_with = "back")]
+    without_trial: bool,
     #[command(flatten)]
     rolling: RollingArgs,
 }
@@ -74,6 +77,7 @@ pub(super) fn run(args: &UpgradeArgs, context: &CommandContext) -> Result<u8, Cl
         etcd_images: args.etcd_images.clone(),
         back: args.back,
         discard_edits: args.discard_edits,
+        without_trial: args.without_trial,
         rolling: args.rolling.options(&site, context)?,
     };
     operation.execute(options, args.rolling.mode(), &site, context)

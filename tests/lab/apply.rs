@@ -220,34 +220,3 @@ impl Drop for BackgroundServer {
         self.0.wait().ok();
     }
 }
-
-/// For a cluster that `apply` has just made of node1 and node2. Changes nothing.
-pub fn settings_that_differ_are_reported(lab: &TestLab) {
-    assert_in_line(lab);
-    for (declared, reported) in [
-        (
-            "kubelet_configuration: {maxPods: 150}",
-            "kubelet_configuration.maxPods has 150",
-        ),
-        (
-            "kube_proxy_configuration: {mode: ipvs}",
-            "kube_proxy_configuration.mode is \"ipvs\"",
-        ),
-        (
-            "kubeadm_cluster_configuration: {apiServer: {extraArgs: [{name: v, value: '4'}]}}",
-            "apiServer.extraArgs has",
-        ),
-        ("dns_domain: other.local", "dns_domain is 'other.local'"),
-        (
-            "kubelet_cgroup_driver: other",
-            "kubelet_cgroup_driver is 'other'",
-        ),
-    ] {
-        let file = lab.write("group_vars/kube_control_plane.yml", declared);
-        for manner in ["--plan", "--yes"] {
-            let ran = lab.kopsrun(&["apply", manner]);
-            assert!(!ran.says(2, &[reported]).text().contains(MATCHES), "{ran}");
-        }
-        fs::remove_file(file).expect("removed");
-    }
-}

@@ -136,7 +136,7 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     run(&lab, "bundle --on node2 --dir bundles --image lab/idle:1");
     run(&lab, "apply --yes");
     check.assert_healthy("apply");
-    crate::apply::settings_that_differ_are_reported(&lab);
+    crate::settings::settings_are_compared_and_one_is_changed(&lab);
 
     kubectl("create secret generic card --from-literal=pin=before-the-fire");
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");

@@ -53,6 +53,7 @@ mod restore_etcd;
 mod schedule;
 mod secrets;
 mod serve;
+mod settings;
 mod shards;
 mod snapshot;
 mod static_pods;

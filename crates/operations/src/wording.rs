@@ -31,6 +31,41 @@ pub fn format_duration(seconds: f64) -> String {
     }
 }
 
+/// The line of a Kubernetes program's log that says why it has ended. An error about a file may quote a key, so long words are left out.
+pub(crate) fn describe_last_error(log: &str) -> String {
+    let lines = || log.lines().map(str::trim).filter(|line| !line.is_empty());
+    let is_last_word = |line: &&str| {
+        [
+            "Error: ",
+            "command failed",
+            "flag provided but",
+            "invalid value ",
+            "\"level\":\"fatal\"",
+            "panic: ",
+        ]
+        .iter()
+        .any(|words| line.contains(words))
+    };
+    let line = lines().rfind(is_last_word).or(lines().next_back());
+    let line = line.unwrap_or("its log is empty");
+    // klog begins with the time and the place in the source.
+    let line = line
+        .split_once(".go:")
+        .and_then(|(_, rest)| rest.split_once("] "))
+        .map_or(line, |parts| parts.1);
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
+    let keys = line.split(|c| !is_base64(c));
+    let keys = keys.filter(|word| {
+        word.len() >= 24 && word.len() % 4 == 0 && word.ends_with('=')
+            || word.len() == 32 && !word.contains(['/', '='])
+    });
+    let line = keys.fold(line.to_owned(), |line, key| line.replace(key, "…"));
+    line.replace("\"command failed\" err=", "")
+        .chars()
+        .take(500)
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,10 +4,15 @@
   vars:
     kubernetes_names: [kubeadm]
 
+- name: Look for the inventory's patches
+  stat:
+    path: /etc/kubernetes/kopsrun-patches
+  register: kubernetes_patches
+
 # etcd is upgraded separately, and only while all members are healthy.
 - name: Run kubeadm upgrade
   command:
-    argv: "{{ ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] }}"
+    argv: "{{ ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] + (['--patches=' ~ kubernetes_patches.stat.path] if kubernetes_patches.stat.exists else []) }}"
   register: kubernetes_upgrade
   failed_when: false
 

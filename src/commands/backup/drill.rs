@@ -9,11 +9,12 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::cluster::ReleaseVersion;
 use crate::journal::{EventSink, RunEnd, RunEvent};
-use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::tools::backup::backup_locations;
+use crate::operations::engine::{StepFailure, WaitControl};
 use crate::operations::tools::backup::drill::{self, DrillDepth, DrillPrograms};
+use crate::operations::tools::backup::{backup_locations, trial_start};
 use crate::operations::wording::{count_of, format_duration};
 use clap::Args;
 use std::fmt::Write as _;
@@ -24,6 +25,7 @@ Examples:
   kopsrun backup drill -i inventory.yml
   kopsrun backup drill -i inventory.yml cluster-20261121-093000 --programs /opt/etcd-v3.5.16
   kopsrun backup drill -i inventory.yml --full --bundle bundles
+  kopsrun backup drill -i inventory.yml --to v1.36.7
 
 A temporary etcd is started from the backup set. It must have the revision, key
 count and hash recorded in the set. Then a temporary API server must read all
@@ -48,6 +50,11 @@ pub(super) struct DrillArgs {
     /// Check only etcd's data, and start no API server
     #[arg(long)]
     etcd_only: bool,
+    /// Also check that the control plane of this Kubernetes version would start
+    ///
+    /// It is started on a control-plane node, with that node's flags and the set's data, cut off from the network. A failure has exit code 2, and the set stays verified.
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["etcd_only", "full"], value_parser = parse_version)]
+    to: Option<ReleaseVersion>,
     /// Also rebuild the cluster in a lab, and measure the recovery time
     ///
     /// Creates a control-plane node and a worker on the controller, in a closed network, and removes them. Requires root and Debian. The cluster's pods share the controller's kernel.
@@ -105,8 +112,19 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
             }
             (proven, _) => proven.map_err(|why| ("is NOT verified", why)),
         };
-        let (end, exit_code, message, next) = match &proven {
-            Ok(mark) => (RunEnd::Done, 0, sentence(&set, mark), Vec::new()),
+        let mut result = proven.map(|mark| sentence(&set, &mark));
+        if let (Ok(verified), Some(version)) = (&result, args.to) {
+            let wait = WaitControl {
+                sink: &record,
+                stop: Some(&context.cancel),
+            };
+            result = match Box::pin(trial_start::try_version(&site, &set, version, wait)).await {
+                Ok(tried) => Ok(format!("{verified}; {tried}; {}", trial_start::NOT_SHOWN)),
+                Err(why) => Err(("is VERIFIED, but the trial start failed", why)),
+            };
+        }
+        let (end, exit_code, message, next) = match &result {
+            Ok(text) => (RunEnd::Done, 0, text.clone(), Vec::new()),
             Err((state, why)) => (
                 RunEnd::Failed,
                 ExitKind::Failed.code(),
@@ -124,6 +142,12 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
             .map_err(run_record::unwritable)?;
         Ok(exit_code)
     })
+}
+
+fn parse_version(text: &str) -> Result<ReleaseVersion, &'static str> {
+    let version = ReleaseVersion::parse(text)
+        .filter(|version| version.to_string() == text.trim_start_matches('v'));
+    version.ok_or("expected a full version such as v1.35.1")
 }
 
 /// A failure removes an earlier recovery time, but not the verification: it may be the lab's or the bundle's fault.

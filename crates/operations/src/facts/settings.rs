@@ -2,11 +2,13 @@
 
 use crate::engine::StepFailure;
 use jiff::SignedDuration;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::MANIFESTS;
+use kopsrun_language::value::Value;
+use kopsrun_language::yaml::{self, DumpStyle};
 use serde_json::Value as Json;
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// kubeadm's ConfigMaps in kube-system, each with the key of its document.
@@ -14,19 +16,12 @@ pub(crate) const CLUSTER_CONFIGURATION: (&str, &str) = ("kubeadm-config", "Clust
 pub(crate) const KUBELET_CONFIGURATION: (&str, &str) = ("kubelet-config", "kubelet");
 pub(crate) const PROXY_CONFIGURATION: (&str, &str) = ("kube-proxy", "config.conf");
 
-/// Where kubeadm writes a kubelet's configuration.
-pub(crate) const KUBELET_FILE: &str = "/var/lib/kubelet/config.yaml";
-
-/// The components whose manifests kubeadm writes, each with its section of the ClusterConfiguration.
-pub(crate) const COMPONENTS: [(&str, &str); 3] = [
-    ("kube-apiserver", "apiServer"),
-    ("kube-controller-manager", "controllerManager"),
-    ("kube-scheduler", "scheduler"),
-];
+/// Lists whose items are known by their names.
+pub(crate) const NAMED_LISTS: [&str; 3] = ["extraArgs", "extraEnvs", "extraVolumes"];
 
 /// Settings for which `false` or 0 is not the same as nothing: their default is another value.
 /// <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/>
-const NOT_ZERO_BY_DEFAULT: &str = "cgroupsPerQOS cpuCFSQuota enableControllerAttachDetach enableDebugFlagsHandler \
+const NOT_ZERO_BY_DEFAULT: &str = "authentication.webhook.enabled cgroupsPerQOS cpuCFSQuota enableControllerAttachDetach enableDebugFlagsHandler \
     enableDebuggingHandlers enableProfilingHandler enableServer enableSystemLogHandler eventRecordQPS failCgroupV1 failSwapOn \
     healthzPort localStorageCapacityIsolation makeIPTablesUtilChains oomScoreAdj registerNode registryPullQPS \
     serializeImagePulls conntrack.maxPerCore conntrack.min";
@@ -34,7 +29,7 @@ const NOT_ZERO_BY_DEFAULT: &str = "cgroupsPerQOS cpuCFSQuota enableControllerAtt
 /// None: it is no mapping in YAML or JSON.
 pub(crate) fn parse_document(text: &[u8]) -> Option<Json> {
     let (text, name) = (String::from_utf8_lossy(text), Path::new("document").into());
-    let parsed = kopsrun_language::yaml::parse_one(&text, &name, &mut Vec::new());
+    let parsed = yaml::parse_one(&text, &name, &mut Vec::new());
     let value = parsed.and_then(|node| node.value()).ok()?;
     Some(value.to_json()).filter(Json::is_object)
 }
@@ -50,69 +45,115 @@ pub(crate) async fn read_config_map(
         .transpose()
 }
 
-/// None: the host has no such file.
-pub(crate) async fn read_file(
-    remote: &RemoteHost,
-    path: &str,
-) -> Result<Option<Json>, StepFailure> {
-    let content = remote.read(path).await;
-    let content = content.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
-    content
-        .map(|text| require_document(text.expose(), &format!("{}: {path}", remote.name)))
-        .transpose()
-}
-
-fn require_document(text: &[u8], what: &str) -> Result<Json, StepFailure> {
+pub(crate) fn require_document(text: &[u8], what: &str) -> Result<Json, StepFailure> {
     parse_document(text).ok_or_else(|| StepFailure::new(format!("{what} is not a YAML mapping")))
 }
 
-pub(crate) fn manifest_path(component: &str) -> String {
-    format!("{MANIFESTS}/{component}.yaml")
-}
-
-/// A setting of one document that another lacks, or has with another value.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SettingDifference {
-    /// Keys with dots between them: `authentication.anonymous.enabled`.
-    pub(crate) path: String,
-    pub(crate) own: Json,
-    pub(crate) other: Json,
-}
-
-/// The settings of `own` that `other` doesn't have. It may have more, also more items in a list.
-pub(crate) fn find_missing(own: &Json, other: &Json) -> Vec<SettingDifference> {
-    let mut found = Vec::new();
-    collect_missing("", own, other, &mut found);
-    found
-}
-
-fn collect_missing(path: &str, own: &Json, other: &Json, found: &mut Vec<SettingDifference>) {
-    let mut differs = |own: &Json| {
-        let (path, own, other) = (path.to_owned(), own.clone(), other.clone());
-        found.push(SettingDifference { path, own, other });
+/// YAML in blocks and without folded lines, as kubeadm writes it. `is_one_line`: in brackets instead.
+pub(crate) fn format_document(document: &Json, is_one_line: bool) -> String {
+    let style = DumpStyle {
+        width: Some(-1),
+        flow: Some(is_one_line),
+        ..DumpStyle::YAML
     };
-    match own {
-        Json::Object(entries) => {
-            for (key, value) in entries {
-                let dot = if path.is_empty() { "" } else { "." };
-                collect_missing(&format!("{path}{dot}{key}"), value, &other[key], found);
+    yaml::dump(&Value::from_json(document), &style).unwrap_or_else(|_| document.to_string())
+}
+
+pub(crate) fn manifest_path(kind: ComponentKind) -> String {
+    format!("{MANIFESTS}/{}.yaml", kind.program())
+}
+
+/// None for what is no list.
+pub(crate) fn items(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+/// A string without quotes, anything else as JSON.
+pub(crate) fn to_text(value: &Json) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Mappings are merged key by key; anything else is replaced.
+pub(crate) fn merge_over(base: &mut Json, more: &Json) {
+    match (base, more) {
+        (Json::Object(base), Json::Object(more)) => {
+            for (key, value) in more {
+                merge_over(base.entry(key).or_insert(Json::Null), value);
             }
         }
-        Json::Array(items) => {
-            let others = other.as_array().map_or(&[][..], Vec::as_slice);
-            let is_there = |item| others.iter().any(|one| find_missing(item, one).is_empty());
-            items
-                .iter()
-                .filter(|item| !is_there(item))
-                .for_each(differs);
-        }
-        _ if is_same(path, own, other) => {}
-        _ => differs(own),
+        (base, more) => *base = more.clone(),
     }
 }
 
+/// Each value of a document by the keys that lead to it. Keys may have dots in them.
+pub(crate) type SettingMap = BTreeMap<Vec<String>, Json>;
+
+/// An item of one of the [`NAMED_LISTS`] is a setting of its own, as a list: a flag may be repeated.
+pub(crate) fn list_settings(document: &Json) -> SettingMap {
+    fn collect(path: &[String], value: &Json, all: &mut SettingMap) {
+        let below = |key: &str| [path, &[key.to_owned()]].concat();
+        match value {
+            Json::Object(entries) => {
+                for (key, value) in entries {
+                    collect(&below(key), value, all);
+                }
+            }
+            Json::Array(list) if path.last().is_some_and(|key| NAMED_LISTS.contains(&&**key)) => {
+                for name in list.iter().map(|item| &item["name"]) {
+                    let named = list.iter().filter(|item| item["name"] == *name);
+                    // Go leaves out `readOnly: false`.
+                    let named = named.map(|item| {
+                        let mut item = item.as_object().cloned().unwrap_or_default();
+                        item.retain(|key, value| key != "name" && *value != false && *value != "");
+                        Json::Object(item)
+                    });
+                    all.insert(below(&to_text(name)), named.collect());
+                }
+            }
+            _ => drop(all.insert(path.to_vec(), value.clone())),
+        }
+    }
+    let mut all = SettingMap::new();
+    collect(&[], document, &mut all);
+    all
+}
+
+/// A setting with two values. Null: it is not set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SettingDifference {
+    pub(crate) path: Vec<String>,
+    pub(crate) from: Json,
+    pub(crate) to: Json,
+}
+
+impl SettingDifference {
+    /// `authentication.anonymous.enabled`
+    pub(crate) fn name(&self) -> String {
+        self.path.join(".")
+    }
+}
+
+/// The settings that have another effect in `to` than in `from`.
+pub(crate) fn find_differences(from: &SettingMap, to: &SettingMap) -> Vec<SettingDifference> {
+    let added = to.keys().filter(|path| !from.contains_key(*path));
+    let all = from.keys().chain(added).map(|path| SettingDifference {
+        path: path.clone(),
+        from: from.get(path).cloned().unwrap_or_default(),
+        to: to.get(path).cloned().unwrap_or_default(),
+    });
+    all.filter(|one| !is_same(&one.name(), &one.from, &one.to))
+        .collect()
+}
+
+/// The same for two documents.
+pub(crate) fn compare_documents(from: &Json, to: &Json) -> Vec<SettingDifference> {
+    find_differences(&list_settings(from), &list_settings(to))
+}
+
 /// Go leaves out what is zero, and writes `5m` as `5m0s`.
-fn is_same(path: &str, own: &Json, other: &Json) -> bool {
+pub(crate) fn is_same(path: &str, own: &Json, other: &Json) -> bool {
     let duration = |value: &Json| value.as_str()?.parse::<SignedDuration>().ok();
     let has_other_default = path.contains("featureGates.")
         || NOT_ZERO_BY_DEFAULT
@@ -122,6 +163,7 @@ fn is_same(path: &str, own: &Json, other: &Json) -> bool {
         Json::Bool(false) => !has_other_default,
         Json::Number(number) => number.as_f64() == Some(0.0) && !has_other_default,
         Json::String(text) => ["", "0", "0s"].contains(&text.as_str()),
+        Json::Array(list) => list.is_empty(),
         other => other.is_null(),
     };
     own == other
@@ -129,31 +171,16 @@ fn is_same(path: &str, own: &Json, other: &Json) -> bool {
         || duration(own).is_some() && duration(own) == duration(other)
 }
 
-/// The flags of a static pod, each as `--name=value`.
-pub(crate) fn list_flags(pod: &Json) -> Vec<&str> {
-    let container = &pod["spec"]["containers"][0];
-    let words = ["command", "args"].map(|key| container[key].as_array());
-    let words = words.into_iter().flatten().flatten();
-    words.skip(1).filter_map(Json::as_str).collect()
-}
-
-/// The flags that a section of the ClusterConfiguration adds. `extraArgs` was a mapping before v1beta4.
-pub(crate) fn list_extra_flags(section: &Json) -> Vec<String> {
-    let text = |value: &Json| {
-        value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned)
-    };
+/// The names and values of the flags that a section of the ClusterConfiguration adds. `extraArgs` was a mapping before v1beta4.
+pub(crate) fn list_extra_flags(section: &Json) -> Vec<(String, String)> {
     match &section["extraArgs"] {
         Json::Object(flags) => flags
             .iter()
-            .map(|(name, value)| format!("--{name}={}", text(value)))
+            .map(|(name, value)| (name.clone(), to_text(value)))
             .collect(),
-        Json::Array(flags) => flags
-            .iter()
-            .map(|flag| format!("--{}={}", text(&flag["name"]), text(&flag["value"])))
+        flags => items(flags)
+            .map(|flag| (to_text(&flag["name"]), to_text(&flag["value"])))
             .collect(),
-        _ => Vec::new(),
     }
 }
 
@@ -180,10 +207,10 @@ mod tests {
             "authentication": { "anonymous": { "enabled": false } },
             "podPidsLimit": 9,
         });
-        let paths = Vec::from_iter(find_missing(&own, &other).into_iter().map(|one| one.path));
-        let expected =
-            "maxPods failSwapOn featureGates.A clusterDNS authentication.anonymous.enabled";
+        let found = compare_documents(&own, &other);
+        let paths = Vec::from_iter(found.iter().map(SettingDifference::name));
+        let expected = "authentication.anonymous.enabled clusterDNS failSwapOn featureGates.A maxPods podPidsLimit";
         assert_eq!(paths.join(" "), expected);
-        assert!(find_missing(&own, &own).is_empty());
+        assert!(compare_documents(&own, &own).is_empty());
     }
 }

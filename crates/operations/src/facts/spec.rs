@@ -57,6 +57,8 @@ pub struct ClusterSpec {
     pub cluster_overrides: Json,
     pub kubelet_overrides: Json,
     pub proxy_overrides: Json,
+    /// `kube_encrypt_secret_data`. None: a new cluster encrypts its Secrets, and another stays as it is.
+    pub encrypts_secrets: Option<bool>,
 }
 
 impl ClusterSpec {
@@ -153,10 +155,49 @@ impl ClusterVariables<'_> {
             network_manifest: path("kube_network_manifest")?,
             addon_manifests: addons.iter().map(|file| self.path(file)).collect(),
             cgroup_driver: self.text_or("kubelet_cgroup_driver", "systemd")?,
-            cluster_overrides: self.mapping("kubeadm_cluster_configuration")?,
+            cluster_overrides: self.read_cluster_overrides()?,
             kubelet_overrides: self.mapping("kubelet_configuration")?,
             proxy_overrides: self.mapping("kube_proxy_configuration")?,
+            encrypts_secrets: self.switch("kube_encrypt_secret_data")?,
         })
+    }
+
+    /// kubeadm takes only strings as the values of flags, and people write `value: 30`.
+    fn read_cluster_overrides(&self) -> Result<Json, StepFailure> {
+        const NAME: &str = "kubeadm_cluster_configuration";
+        let mut overrides = self.mapping(NAME)?;
+        for section in ["apiServer", "controllerManager", "scheduler", "etcd/local"] {
+            let Some(flags) = overrides.pointer_mut(&format!("/{section}/extraArgs")) else {
+                continue;
+            };
+            if !flags.is_array() && !flags.is_null() {
+                let name = format!("{NAME}.{}.extraArgs", section.replace('/', "."));
+                return Err(wrong_value(
+                    &name,
+                    flags,
+                    "a list such as [{name: v, value: '2'}]",
+                ));
+            }
+            let flags = flags.as_array_mut().into_iter().flatten();
+            for value in flags.filter_map(|flag| flag.get_mut("value")) {
+                if value.is_number() || value.is_boolean() {
+                    *value = json!(value.to_string());
+                }
+            }
+        }
+        Ok(overrides)
+    }
+
+    fn switch(&self, name: &str) -> Result<Option<bool>, StepFailure> {
+        let Some(found) = self.value(name)? else {
+            return Ok(None);
+        };
+        // An INI inventory and -e have only strings.
+        match found.to_string().trim_matches('"').to_lowercase().as_str() {
+            "true" | "yes" => Ok(Some(true)),
+            "false" | "no" => Ok(Some(false)),
+            _ => Err(wrong_value(name, &found, "true or false")),
+        }
     }
 
     fn read_endpoint(&self) -> Result<ApiEndpoint, StepFailure> {

@@ -3,6 +3,7 @@
 pub mod add_node;
 pub mod apply;
 mod child_run;
+pub mod configure;
 pub(crate) mod driver;
 pub mod patch;
 pub mod rebuild;
@@ -13,6 +14,7 @@ pub mod renew_certs;
 pub mod replace_node;
 mod request;
 pub mod restore_etcd;
+pub mod rotate_secrets;
 pub mod start_etcd;
 pub mod update_etcd_servers;
 pub mod upgrade;
@@ -77,6 +79,7 @@ define_requests! {
     AddNode(add_node::AddOptions),
     Apply(apply::ApplyOptions),
     ChangeMembers(members::MemberChange),
+    Configure(configure::ConfigureOptions),
     Patch(patch::PatchOptions),
     Rebuild(rebuild::RebuildOptions),
     Recover(recovery::RecoverOptions),
@@ -85,6 +88,7 @@ define_requests! {
     ReplaceNode(replace_node::ReplaceOptions),
     RescueEtcd(recover_etcd::RescueOptions),
     RestoreEtcd(restore_etcd::RestoreEtcdOptions),
+    RotateSecrets(rotate_secrets::RotateOptions),
     StartEtcd(start_etcd::ColdstartOptions),
     UpdateEtcdServers(update_etcd_servers::EtcdServersOptions),
     Upgrade(upgrade::UpgradeOptions),

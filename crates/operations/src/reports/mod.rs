@@ -4,3 +4,4 @@ pub mod check_certs;
 pub mod cluster_status;
 pub mod discover;
 pub mod doctor;
+pub mod secrets_status;

@@ -1,5 +1,6 @@
 //! Steps that several operations share, with what they read for themselves.
 
+pub(crate) mod change_settings;
 pub mod create;
 pub(crate) mod credentials;
 pub mod drain;
@@ -21,8 +22,10 @@ pub(crate) mod reconfigure;
 pub mod remove;
 pub mod rolling;
 pub mod route;
+pub(crate) mod serving_certificate;
 pub mod supervise;
 pub mod taints;
+pub(crate) mod trial;
 pub(crate) mod update_apiservers;
 
 use crate::engine::RunContext;

@@ -147,9 +147,11 @@ pub(crate) fn files_to_copy(
     Ok(shares)
 }
 
-/// They name registries, which stay where they are, also if that is on the template node.
+/// They name registries, which stay where they are, also if that is on the template node. Or they have keys, in which a name is chance.
 pub(crate) fn is_verbatim(path: &str) -> bool {
-    path.contains("/certs.d/") || path.starts_with("/etc/containers/registries")
+    path.contains("/certs.d/")
+        || path.starts_with("/etc/containers/registries")
+        || path.starts_with(kopsrun_cluster::machine::layout::ENCRYPTION_DIR)
 }
 
 /// `member-node2.pem` is node2's.

@@ -35,7 +35,17 @@ impl ApplyAction {
                 format!("Join {few}"),
                 format!("prepare {all}, join, and wait until healthy, as add-node does"),
             ),
-            DifferenceKind::Configure | DifferenceKind::Relabel => (
+            DifferenceKind::Configure => (
+                "configure",
+                "Change the settings".to_owned(),
+                "try them on a copy of the data, then change one node at a time; a node that fails gets its old settings back".to_owned(),
+            ),
+            DifferenceKind::Encrypt => (
+                "encrypt",
+                "Encrypt the Secrets".to_owned(),
+                "give all API servers a key, write each Secret again, and take a backup, as secrets rotate does".to_owned(),
+            ),
+            DifferenceKind::Manual | DifferenceKind::Relabel => (
                 "relabel",
                 format!("Set labels and taints of {few}"),
                 format!("give {all} the inventory's node_labels and node_taints"),

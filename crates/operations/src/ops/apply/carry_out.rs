@@ -3,7 +3,7 @@
 use super::action::ApplyAction;
 use super::compare::{self, ClusterDrift, DifferenceKind};
 use super::facts::{DriftFacts, SurplusHost};
-use super::{ApplyOptions, collect_facts, leaving_hosts, node_marks};
+use super::{ApplyOptions, collect_facts, leaving_hosts};
 use crate::OperationRequest;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
@@ -12,6 +12,8 @@ use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::add_node::AddOptions;
 use crate::ops::child_run::{self, ChildRun};
+use crate::ops::configure::ConfigureOptions;
+use crate::ops::rotate_secrets::RotateOptions;
 use crate::ops::upgrade::UpgradeOptions;
 use crate::steps::lock_cluster;
 use crate::steps::remove::{RemoveGoal, RemoveOptions};
@@ -19,6 +21,7 @@ use crate::steps::rolling::RollingOptions;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::RunEnd;
+use sha2::{Digest, Sha256};
 use std::sync::{Arc, OnceLock};
 
 #[derive(Clone)]
@@ -46,6 +49,12 @@ impl Reconciliation {
         let mut part = PlanPart::from_notes(self.notes.clone());
         for (index, action) in self.actions.iter().enumerate() {
             let mut planned = action.planned_step(self.facts.version);
+            // A plan that was agreed to is known by its ids, and this title doesn't name the settings.
+            if action.kind == DifferenceKind::Configure {
+                let sum =
+                    Sha256::digest(serde_json::json!(self.facts.settings.differences).to_string());
+                planned.id = format!("configure-{}", hex::encode(&sum[..3]));
+            }
             let step = StepDefinition::once(&planned.id, run_action).title(&planned.title);
             part.steps
                 .push(step.bind_context(&Arc::new((Arc::clone(self), index))));
@@ -85,11 +94,11 @@ impl Reconciliation {
     async fn report_without_steps(&self) -> OperationReport {
         let ApplyContext { cx, options, .. } = &self.context;
         if !cx.mode.plan_only {
-            node_marks::record_or_warn(cx, options).await;
+            options.record_or_warn(cx).await;
         }
-        if !self.drift.hosts_with(DifferenceKind::Configure).is_empty() {
+        if !self.drift.hosts_with(DifferenceKind::Manual).is_empty() {
             super::report_drift(
-                "settings differ from the inventory, and apply can't change them; nothing was changed",
+                "settings differ from the inventory, and apply doesn't change them; nothing was changed",
             )
         } else if self.drift.differences.is_empty() {
             OperationReport::done("the cluster matches the inventory; nothing was changed")
@@ -162,9 +171,23 @@ impl ApplyContext {
             ..self.options.rolling.clone()
         };
         Some(match action.kind {
-            DifferenceKind::Configure | DifferenceKind::Create | DifferenceKind::Relabel => {
+            DifferenceKind::Create | DifferenceKind::Manual | DifferenceKind::Relabel => {
                 return None;
             }
+            DifferenceKind::Configure => OperationRequest::from(ConfigureOptions {
+                is_limited: self.options.is_limited,
+                discard_edits: self.options.discard_edits,
+                without_trial: self.options.without_trial,
+                rolling: RollingOptions {
+                    hosts: self.options.rolling.hosts.clone(),
+                    ..rolling
+                },
+            }),
+            DifferenceKind::Encrypt => RotateOptions {
+                only_turns_on: true,
+                rolling,
+            }
+            .into(),
             DifferenceKind::Join => OperationRequest::from(AddOptions {
                 nodes: rolling.hosts,
                 hooks: rolling.hooks,
@@ -191,6 +214,7 @@ impl ApplyContext {
                 to: format!("v{}", facts.version?),
                 via: self.options.via.clone(),
                 discard_edits: self.options.discard_edits,
+                without_trial: self.options.without_trial,
                 rolling,
                 ..UpgradeOptions::default()
             }),
@@ -295,7 +319,7 @@ impl ApplyContext {
             let why = "all steps are done, but the cluster still differs from the inventory";
             return Err(left.iter().fold(StepFailure::new(why), StepFailure::hint));
         }
-        node_marks::record_or_warn(&self.cx, &self.options).await;
+        self.options.record_or_warn(&self.cx).await;
         Ok(match (has_surplus, self.options.is_limited) {
             (_, true) => "the selected hosts match the inventory",
             (true, false) => "the cluster matches the inventory, except for what --prune removes",

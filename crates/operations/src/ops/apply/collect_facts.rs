@@ -15,7 +15,7 @@ use crate::facts::host::{has_path, read_machine_id, read_package_versions};
 use crate::facts::node::{self, api};
 use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
-use crate::ops::upgrade;
+use crate::ops::{configure, upgrade};
 use crate::steps::labels_taints::is_plane_taint;
 use crate::steps::members;
 use crate::steps::{join, maintenance_cordon};
@@ -65,7 +65,8 @@ pub(super) async fn read_cluster(
     let hosts = hosts?;
     let mut facts = DriftFacts {
         version: spec.version,
-        settings: super::declared_settings::find_differences(site, kube, spec, &hosts).await?,
+        settings: super::declared_settings::read_settings(site, kube, (spec, options), &hosts)
+            .await?,
         hosts,
         surplus: leaving_hosts::find_surplus(&live),
         voters: live.view.as_ref().map(ClusterView::voters),
@@ -235,6 +236,7 @@ impl<'a> LiveCluster<'a> {
         let id = maintenance_cordon::holder(node).unwrap_or_default();
         let run = self.runs.iter().find(|run| run.meta.id == id);
         Some(match run.map(|run| run.meta.command.as_str()) {
+            Some(configure::COMMAND) => NodeHolder::Configure,
             Some(join::COMMAND) => NodeHolder::Join,
             Some(upgrade::COMMAND) => NodeHolder::Upgrade,
             Some(_) => NodeHolder::Other(id),

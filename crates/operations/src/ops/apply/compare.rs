@@ -7,17 +7,19 @@ use super::facts::{
 };
 use crate::engine::groups::GROUP;
 use crate::engine::groups::PLANES;
-use indexmap::IndexMap;
+use crate::facts::configuration::group_by_text;
 use kopsrun_cluster::ReleaseVersion;
 use serde::Serialize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DifferenceKind {
-    /// Only reported: no step changes a setting.
     Configure,
     Create,
+    Encrypt,
     Join,
+    /// Only reported: an edit by hand, or a setting that another tool writes.
+    Manual,
     Relabel,
     Remove,
     Renew,
@@ -40,8 +42,6 @@ pub struct ClusterDrift {
     pub notes: Vec<String>,
 }
 
-pub(super) const SETTINGS_STAY: &str = "apply can't change settings of a running cluster: change them in kubeadm's ConfigMaps and on the nodes, or correct the inventory";
-
 pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
     let mut drift = ClusterDrift::default();
     for host in &facts.hosts {
@@ -56,10 +56,13 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
             drift.add(&host.name, DifferenceKind::Remove, describe_surplus(host));
         }
     }
-    drift.differences.extend(facts.settings.iter().cloned());
-    if !facts.settings.is_empty() {
-        drift.notes.push(SETTINGS_STAY.to_owned());
-    }
+    drift
+        .differences
+        .extend(facts.settings.differences.iter().cloned());
+    drift
+        .problems
+        .extend(facts.settings.problems.iter().cloned());
+    drift.notes.extend(facts.settings.notes.iter().cloned());
     if facts.version.is_none() {
         let note = "the inventory has no `kube_version`, so versions are not compared";
         drift.notes.push(note.to_owned());
@@ -193,6 +196,13 @@ impl ClusterDrift {
                 "{name} is in the group 'kube_node', but takes no ordinary pods; to allow them: kopsrun node taint {name} node-role.kubernetes.io/control-plane-"
             ));
         }
+        if node.holder == Some(NodeHolder::Configure) {
+            self.add(
+                name,
+                DifferenceKind::Configure,
+                "still cordoned for a change of its settings",
+            );
+        }
         if !node.marks.is_empty() {
             self.add(name, DifferenceKind::Relabel, node.marks.to_string());
         }
@@ -211,11 +221,10 @@ impl ClusterDrift {
 
     /// One line for each difference, however many hosts have it.
     pub fn describe_differences(&self) -> Vec<String> {
-        let mut hosts = IndexMap::<&str, Vec<&str>>::new();
-        for one in &self.differences {
-            hosts.entry(&one.text).or_default().push(&one.host);
-        }
-        let line = |(text, hosts): (&str, Vec<&str>)| format!("{}: {text}", hosts.join(", "));
-        hosts.into_iter().map(line).collect()
+        group_by_text(
+            self.differences
+                .iter()
+                .map(|one| (&*one.host, one.text.clone())),
+        )
     }
 }

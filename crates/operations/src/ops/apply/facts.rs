@@ -17,8 +17,16 @@ pub(super) struct DriftFacts {
     pub(super) voters: Option<VoterCount>,
     /// The cluster was installed with kubeadm's packages.
     pub(super) has_packages: bool,
-    /// Declared settings that the cluster doesn't have.
-    pub(super) settings: Vec<super::compare::HostDifference>,
+    pub(super) settings: SettingsFindings,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct SettingsFindings {
+    pub(super) differences: Vec<super::compare::HostDifference>,
+    /// Changes that are refused.
+    pub(super) problems: Vec<String>,
+    pub(super) notes: Vec<String>,
+    pub(super) restarts_control_plane: bool,
 }
 
 /// A host in one of the groups of the cluster.
@@ -61,6 +69,7 @@ pub(super) struct ComparedNode {
 /// The run that keeps a node cordoned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NodeHolder {
+    Configure,
     Join,
     Upgrade,
     /// This controller has no record of it.

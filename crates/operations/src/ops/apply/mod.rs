@@ -23,12 +23,14 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, RunContext, StepFailure, StepsEnd, locks};
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
+use crate::ops::configure;
+use crate::steps::change_settings;
 use crate::steps::create::{self, ClusterPresence};
 use crate::steps::rolling::RollingOptions;
 use crate::wording::count_of;
 use carry_out::{ApplyContext, Reconciliation};
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_journal::{FileLock, LockHolder};
+use kopsrun_journal::{EventSink, FileLock, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -57,9 +59,11 @@ pub struct ApplyOptions {
     pub renew_within: i64,
     /// A release of each minor version on the way to `kube_version`.
     pub via: Vec<String>,
-    /// As for an upgrade.
+    /// What was changed by hand on the nodes is overwritten.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub discard_edits: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_trial: bool,
     #[serde(flatten)]
     pub rolling: RollingOptions,
 }
@@ -67,6 +71,24 @@ pub struct ApplyOptions {
 impl ApplyOptions {
     fn selects(&self, host: &str) -> bool {
         !self.is_limited || self.rolling.hosts.iter().any(|one| one == host)
+    }
+
+    /// Notes in the cluster what the inventory has, so that a later run can remove what is deleted there. That run tries again.
+    async fn record_or_warn(&self, cx: &RunContext) {
+        let record = async {
+            let kube = node::open(&cx.site).await?;
+            node_marks::record(&cx.site, &kube, self).await?;
+            if self.is_limited {
+                return Ok(());
+            }
+            configure::record_inventory(&cx.site, &kube).await
+        };
+        if let Err(why) = record.await {
+            cx.warn(
+                None,
+                format!("what was applied can't be noted in kube-system: {why}"),
+            );
+        }
     }
 }
 
@@ -126,6 +148,9 @@ impl Operation for ApplyOptions {
                 .await
                 .map(ApplyFindings::Create);
         };
+        let mut hosts = spec.hosts();
+        hosts.retain(|host| self.selects(host));
+        change_settings::wait_for_reverts(cx, &hosts).await?;
         let context = ApplyContext {
             kube: node::open(&cx.site).await?,
             cx: cx.clone(),
@@ -169,7 +194,7 @@ impl Operation for ApplyOptions {
             ApplyFindings::Create(creation) => creation,
         };
         if ended.is_done() {
-            node_marks::record_or_warn(cx, self).await;
+            self.record_or_warn(cx).await;
         }
         let done = OperationReport::done(format!("the cluster runs v{version} on {nodes}"))
             .hint("get access to it: kopsrun access kubeconfig --to FILE")

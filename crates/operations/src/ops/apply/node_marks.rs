@@ -4,14 +4,13 @@
 //! of its node, and have its taints removed.
 
 use super::ApplyOptions;
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::engine::{RunContext, StepFailure};
 use crate::facts::node::{self, parse_labels};
 use crate::steps::labels_taints::{NodeMarks, is_temporary};
 use crate::steps::taints::retaint;
 use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, WriteResult, taints};
-use kopsrun_journal::EventSink;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -139,8 +138,11 @@ pub(super) async fn read_applied(
 }
 
 /// Only when the nodes are in line: what is forgotten here is never removed.
-async fn record(site: &ClusterSite, options: &ApplyOptions) -> Result<(), StepFailure> {
-    let kube = node::open(site).await?;
+pub(super) async fn record(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    options: &ApplyOptions,
+) -> Result<(), StepFailure> {
     let nodes = kube.nodes().await?;
     let stored = kube.config_map(NAMESPACE, CONFIG_MAP).await?;
     let mut map: ConfigMap = stored.clone().unwrap_or_default();
@@ -172,15 +174,5 @@ async fn record(site: &ClusterSite, options: &ApplyOptions) -> Result<(), StepFa
     match written {
         WriteResult::Done(_) => Ok(()),
         WriteResult::Conflict => Err(StepFailure::new("somebody else has just changed it")),
-    }
-}
-
-/// The next `apply` tries again.
-pub(super) async fn record_or_warn(cx: &RunContext, options: &ApplyOptions) {
-    if let Err(why) = record(&cx.site, options).await {
-        cx.warn(
-            None,
-            format!("the ConfigMap {NAMESPACE}/{CONFIG_MAP} can't be written: {why}"),
-        );
     }
 }

@@ -8,6 +8,7 @@ use super::action::ApplyAction;
 use super::compare::{ClusterDrift, DifferenceKind};
 use super::facts::{DeclaredHost, DriftFacts, MemberStanding, SurplusHost};
 use crate::engine::StepFailure;
+use crate::facts::configuration::CLUSTER;
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 
@@ -60,6 +61,21 @@ pub(super) fn plan(
     }
     let hosts = drift.hosts_with(DifferenceKind::Renew);
     plan.add(DifferenceKind::Renew, hosts, false);
+    // Before the upgrade, which may need a flag to be gone.
+    for (kind, needs_backup) in [
+        (
+            DifferenceKind::Configure,
+            facts.settings.restarts_control_plane,
+        ),
+        (DifferenceKind::Encrypt, false),
+    ] {
+        let is_due = !drift.hosts_with(kind).is_empty();
+        plan.add(
+            kind,
+            Vec::from_iter(is_due.then(|| CLUSTER.to_owned())),
+            needs_backup,
+        );
+    }
     plan.upgrade_nodes(facts, drift, options)?;
     if let Some(voters) = plan.voters.filter(|after| Some(*after) != facts.voters)
         && voters.total.is_multiple_of(2)

@@ -77,6 +77,13 @@ impl ApplyContext {
                 && super::carry_out::list_leaving(facts, &actions[..index])
                     .iter()
                     .any(|host| host.is_plane);
+            // New settings may bring the encryption configuration, or keep an edit that an upgrade would refuse.
+            let follows_settings = actions[..index]
+                .iter()
+                .any(|other| other.kind == DifferenceKind::Configure);
+            if follows_settings && action.kind == DifferenceKind::Encrypt {
+                continue;
+            }
             let preview = match Box::pin(request.preview(&cx)).await {
                 Ok(notes) => Ok(notes),
                 Err(stop) => match stop.into_report()? {
@@ -91,7 +98,7 @@ impl ApplyContext {
                     let own = own.iter().filter(|note| !is_void(note));
                     notes.extend(own.map(|note| format!("{title}: {note}")));
                 }
-                Err(why) if follows_join || follows_plane || index > 0 && facts.is_unsettled() => notes.push(format!(
+                Err(why) if follows_join || follows_plane || follows_settings || index > 0 && facts.is_unsettled() => notes.push(format!(
                     "{title}: not possible yet, and checked again after the steps before it: {why}"
                 )),
                 Err(why) => return Err(why.into()),

@@ -1,5 +1,6 @@
 //! kubeadm's configuration for the new machines: what the old cluster had, without what belonged to its machines.
 
+use crate::facts::settings::items;
 use crate::facts::spec::ClusterSpec;
 use constcat::concat;
 use kopsrun_backup::ComponentConfig;
@@ -28,10 +29,6 @@ const KUBEADM_VOLUMES: &str = "ca-certs k8s-certs etc-pki etc-pki-ca-trust etc-p
 
 /// The manifest of a control-plane component.
 pub(super) struct StaticPod(pub(super) Json);
-
-pub(super) fn items(list: &Json) -> impl Iterator<Item = &Json> {
-    list.as_array().into_iter().flatten()
-}
 
 impl StaticPod {
     /// Its mounts of the host's files, in the form of kubeadm's `extraVolumes`.

@@ -94,7 +94,15 @@ impl Operation for RestoreEtcdOptions {
         .into());
         }
         let (control_plane_hosts, unreached) = connect_planes(&cx.site).await?;
+        let remotes = member_host::all_remotes(&observed.hosts, &control_plane_hosts);
+        let (keys, key_notes) = steps::keys::find_additions(
+            &cx.site,
+            (&observed.set, observed.snapshot.path()),
+            remotes,
+        )
+        .await;
         let restore = Arc::new(restore_context::RestoreContext {
+            keys,
             cx: cx.clone(),
             set: observed.set,
             snapshot: observed.snapshot,
@@ -115,7 +123,7 @@ impl Operation for RestoreEtcdOptions {
         restore.check_step_file()?;
         Ok(RestoreFindings {
             context: restore,
-            notes: [plan.notes, observed.notes, unreached].concat(),
+            notes: [plan.notes, observed.notes, unreached, key_notes].concat(),
             empty_hosts: observed.empty,
         })
     }
@@ -271,6 +279,7 @@ mod tests {
             set,
             hosts: Vec::new(),
             control_plane_hosts: Vec::new(),
+            keys: Vec::new(),
             intent: facts::RestoreIntent {
                 set: options.set.clone(),
                 token: String::new(),

@@ -30,6 +30,7 @@ pub(super) struct RestoreContext {
     pub(super) hosts: Vec<RestoreHost>,
     /// Control-plane nodes without a member.
     pub(super) control_plane_hosts: Vec<RemoteHost>,
+    pub(super) keys: Vec<super::steps::keys::KeyAddition>,
     pub(super) intent: RestoreIntent,
     /// The new cluster served already when this run began.
     pub(super) running: bool,

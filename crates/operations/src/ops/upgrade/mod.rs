@@ -28,9 +28,10 @@ use crate::facts::node;
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::ops::upgrade_etcd as etcd_upgrade;
 use crate::ops::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
-use crate::steps::lock_cluster;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, steps};
+use crate::steps::{lock_cluster, trial};
+use crate::tools::backup::trial_start::TrialChange;
 use crate::wording::count_of;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::KubeClient;
@@ -62,6 +63,8 @@ pub struct UpgradeOptions {
     /// kubeadm may undo what was changed by hand on the nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub discard_edits: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_trial: bool,
     #[serde(flatten)]
     pub rolling: RollingOptions,
 }
@@ -79,6 +82,8 @@ impl UpgradeOptions {
 
 pub(crate) struct UpgradeFindings {
     notes: Vec<String>,
+    /// One for each version that the control plane gets.
+    trials: PlanPart,
     etcd: Option<EtcdUpgradeFindings>,
     /// One for each version on the way, and at least one.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
@@ -150,7 +155,7 @@ impl Operation for UpgradeOptions {
         let Some((goal, _)) = rolls.last() else {
             return Err(StepFailure::new("the plan has no version").into());
         };
-        let mut notes = plan.notes.clone();
+        let (mut notes, mut trials) = (plan.notes.clone(), PlanPart::default());
         if !self.back {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
             for (change, rollout) in &rolls {
@@ -159,7 +164,12 @@ impl Operation for UpgradeOptions {
             }
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
-            notes.extend(hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?);
+            let outlook = hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?;
+            notes.extend(outlook.notes.iter().cloned());
+            // Nothing holds up a node that an earlier run has left half-way.
+            if !self.without_trial && !facts.is_begun {
+                trials = plan_trials(cx, &plan, &facts, &outlook).await;
+            }
         }
         notes.extend(check_cluster(cx, kube, self, &targets, to).await?);
         for (change, rollout) in &rolls {
@@ -167,6 +177,7 @@ impl Operation for UpgradeOptions {
         }
         Ok(UpgradeFindings {
             notes,
+            trials,
             etcd,
             rolls,
             to,
@@ -181,6 +192,7 @@ impl Operation for UpgradeOptions {
         for (change, roll) in &facts.rolls {
             part = part.ends_with(change.stage_step(roll));
         }
+        part = part.followed_by(facts.trials.clone());
         if let Some(etcd) = &facts.etcd {
             let gate = etcd.disturbs().then(|| steps::gate::step(last));
             part = part.ends_with(gate).followed_by(etcd.plan_part()?);
@@ -200,6 +212,38 @@ impl Operation for UpgradeOptions {
         let done = format!("v{} runs on {}, all healthy", facts.to, facts.nodes);
         Ok(ended.into_report(cx, OperationReport::done(done), rolling::UNDONE))
     }
+}
+
+/// A version that an API server of the cluster runs already needs none.
+async fn plan_trials(
+    cx: &RunContext,
+    plan: &UpgradePlan,
+    facts: &UpgradeFacts,
+    outlook: &hand_edits::KubeadmOutlook,
+) -> PlanPart {
+    let mut part = PlanPart::default();
+    for one in &plan.versions {
+        let planes = one.waves.iter().flatten().filter(|node| node.plane);
+        let hosts = Vec::from_iter(planes.map(|node| node.host.clone()));
+        if hosts.is_empty()
+            || facts
+                .nodes
+                .iter()
+                .any(|node| node.server >= Some(one.version))
+        {
+            continue;
+        }
+        let change = |host: &str| TrialChange {
+            version: Some(one.version),
+            manifests: outlook.manifests.get(host).cloned().unwrap_or_default(),
+            files: Vec::new(),
+        };
+        let version = format!("v{}", one.version);
+        part = part.followed_by(
+            trial::plan_trial(cx, &hosts, (&format!("trial-{version}"), &version), change).await,
+        );
+    }
+    part
 }
 
 /// Pods, removed APIs and the backup: notes for the plan, or a refusal.

@@ -7,6 +7,7 @@ use super::{ClusterSeed, SeedFile};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::configuration::declared::{DeclaredNodeFiles, check_variable_names};
 use crate::facts::node::{self, api};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::url_host;
@@ -25,6 +26,7 @@ pub(super) struct PlannedNode {
     pub(super) remote: RemoteHost,
     pub(super) registration: NodeRegistration,
     pub(super) marks: NodeMarks,
+    pub(super) files: DeclaredNodeFiles,
 }
 
 pub(super) struct CreateContext {
@@ -65,6 +67,8 @@ impl PlannedNode {
                     "{host}: `kubeadm_ignore_preflight_errors` must be a list such as [NumCPU]"
                 ))
             })?;
+        check_variable_names(site, host)?;
+        let files = DeclaredNodeFiles::read(site, spec, host)?;
         Ok(Self {
             remote: site.host(host).await?,
             registration: NodeRegistration {
@@ -73,8 +77,10 @@ impl PlannedNode {
                 is_plane: spec.is_plane(host),
                 taints: marks.taints.clone(),
                 ignored_errors: ignored.unwrap_or_default(),
+                has_patches: !files.patches.is_empty(),
             },
             marks,
+            files,
         })
     }
 

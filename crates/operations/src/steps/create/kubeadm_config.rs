@@ -1,10 +1,13 @@
 //! The documents that kubeadm reads. Pure. <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
 
 use super::ClusterSeed;
+use crate::facts::configuration::documents::merge_settings;
+use crate::facts::encryption;
+use crate::facts::settings::{list_extra_flags, merge_over};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::NodeTaint;
-use kopsrun_cluster::machine::layout::KUBEADM_PKI;
+use kopsrun_cluster::machine::layout::{KUBEADM_PATCHES, KUBEADM_PKI};
 use serde_json::{Value as Json, json};
 
 const API: &str = "kubeadm.k8s.io/v1beta4";
@@ -16,7 +19,9 @@ pub(super) const OLDEST_MINOR: u32 = 31;
 pub(super) struct KubeadmDocuments {
     pub(super) cluster: Json,
     pub(super) kubelet: Json,
-    proxy: Json,
+    pub(super) proxy: Json,
+    /// The API servers need a file with a key that nobody has made yet.
+    pub(super) has_new_key: bool,
 }
 
 /// How one machine becomes a node.
@@ -27,18 +32,7 @@ pub(super) struct NodeRegistration {
     pub(super) is_plane: bool,
     pub(super) taints: Vec<NodeTaint>,
     pub(super) ignored_errors: Vec<String>,
-}
-
-/// Mappings are merged key by key; anything else is replaced.
-pub(crate) fn merge_over(base: &mut Json, more: &Json) {
-    match (base, more) {
-        (Json::Object(base), Json::Object(more)) => {
-            for (key, value) in more {
-                merge_over(base.entry(key).or_insert(Json::Null), value);
-            }
-        }
-        (base, more) => *base = more.clone(),
-    }
+    pub(super) has_patches: bool,
 }
 
 impl KubeadmDocuments {
@@ -68,6 +62,15 @@ impl KubeadmDocuments {
             "apiServer": { "certSANs": list_certificate_names(spec, &cluster) },
         });
         merge_over(&mut cluster, &fixed);
+        // Restored data keep the encryption that they had.
+        let has_new_key = spec.encrypts_secrets != Some(false)
+            && seed.cluster_configuration.is_none()
+            && list_extra_flags(&cluster["apiServer"])
+                .iter()
+                .all(|flag| flag.0 != encryption::FLAG);
+        if has_new_key {
+            cluster = merge_settings(&cluster, &Json::Null, &encryption::cluster_settings());
+        }
         let own = json!({ "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration" });
         let mut kubelet = build(&seed.kubelet_configuration, own, &spec.kubelet_overrides);
         // containerd gets the same.
@@ -76,6 +79,7 @@ impl KubeadmDocuments {
         Self {
             cluster,
             kubelet,
+            has_new_key,
             proxy: build(&seed.proxy_configuration, own, &spec.proxy_overrides),
         }
     }
@@ -89,6 +93,7 @@ impl KubeadmDocuments {
             "bootstrapTokens": [{ "ttl": "1s" }],
             "localAPIEndpoint": { "advertiseAddress": node.address },
             "nodeRegistration": node.to_json(),
+            "patches": node.patches(),
         });
         let documents = [&init, &self.cluster, &self.kubelet, &self.proxy];
         documents
@@ -114,6 +119,11 @@ fn list_certificate_names(spec: &ClusterSpec, cluster: &Json) -> Vec<String> {
 }
 
 impl NodeRegistration {
+    fn patches(&self) -> Option<Json> {
+        self.has_patches
+            .then(|| json!({ "directory": KUBEADM_PATCHES }))
+    }
+
     fn to_json(&self) -> Json {
         let taints = self.taints.iter();
         let taints = taints.map(|t| json!({ "key": t.key, "value": t.value, "effect": t.effect }));
@@ -139,6 +149,7 @@ impl NodeRegistration {
             "kind": "JoinConfiguration",
             "discovery": { "file": { "kubeConfigPath": access } },
             "nodeRegistration": self.to_json(),
+            "patches": self.patches(),
         });
         if self.is_plane {
             join["controlPlane"] =

@@ -1,7 +1,7 @@
 //! The address ranges of pods and services. They can't be changed once the cluster is begun.
 
-use super::steps::manifests::ManifestText;
 use crate::engine::StepFailure;
+use crate::facts::manifests::ManifestText;
 use serde_json::Value as Json;
 use std::net::IpAddr;
 
@@ -111,8 +111,8 @@ pub(super) fn check_flannel(
 
 #[cfg(test)]
 mod tests {
-    use super::super::steps::manifests::read_manifests;
     use super::*;
+    use crate::facts::manifests::read_manifests;
     use serde_json::json;
 
     #[test]

@@ -17,8 +17,9 @@ fn network_is_installed_before_other_nodes_join() {
             is_plane: spec.is_plane(&host),
             name: host,
             taints: Vec::new(),
-            ignored_errors: Vec::new(),
+            ..NodeRegistration::default()
         },
+        files: Default::default(),
         marks: Default::default(),
     });
     let context = CreateContext {

@@ -2,13 +2,14 @@
 
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
-use crate::engine::StepFailure;
+use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::corruption::outliers;
 use crate::facts::etcd::status;
 use crate::steps::members;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_journal::EventSink;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How long the members may take to be well again after one was busy.
@@ -154,6 +155,22 @@ impl CheckedChange {
         }
         Ok(())
     }
+}
+
+/// Compacts all history and rewrites each member's database, so that no earlier value is left in it.
+pub(crate) async fn erase_history(
+    cx: &RunContext,
+    etcd: &Arc<EtcdCluster>,
+) -> Result<String, StepFailure> {
+    let change = CheckedChange {
+        cx: cx.clone(),
+        etcd: Arc::clone(etcd),
+        member_change: MemberChange::Reclaim {},
+        notes: Vec::new(),
+        result: OnceLock::new(),
+    };
+    etcd.compact(etcd.revision().await?).await?;
+    change.rewrite(&etcd.cluster_view().await?, None, 0).await
 }
 
 /// Removes those that the person has `agreed` to, if they still are the ones, and disarms.

@@ -3,6 +3,8 @@
 mod apply;
 mod rules;
 
+pub(crate) use apply::erase_history;
+
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;

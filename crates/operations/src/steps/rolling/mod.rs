@@ -1,4 +1,4 @@
-//! A change of all nodes, a few at a time, while what runs on them goes on: for `upgrade` and `patch`.
+//! A change of all nodes, a few at a time, while what runs on them goes on: for `upgrade`, `patch` and changed settings.
 //! Each node is drained, and then takes the course of [`Reconfigure`].
 
 mod preflight;
@@ -58,7 +58,7 @@ pub(crate) struct RollingTarget {
     /// In Kubernetes, and in the inventory.
     pub(crate) name: String,
     pub(crate) host: String,
-    /// False for a host that only runs etcd.
+    /// False for a host that only runs etcd, and for a node whose pods stay where they are.
     pub(crate) is_node: bool,
     pub(crate) plane: bool,
     /// What has to be true of it afterwards.
@@ -97,6 +97,16 @@ pub(crate) trait NodeChange: Send + Sync {
         _serves: bool,
     ) -> Result<(), StepFailure> {
         Ok(())
+    }
+
+    /// The components that it restarts on a host. None: anything there may stop.
+    fn list_restarts(&self, _host: &str) -> Option<Vec<ComponentKind>> {
+        None
+    }
+
+    /// It has failed on the host, and has left it as it was.
+    fn has_rolled_back(&self, _host: &str) -> bool {
+        false
     }
 
     /// It is meant for nodes that don't work.
@@ -139,6 +149,13 @@ impl RollingContext {
         }
     }
 
+    /// A test pod works on the host's node, if it did on others before.
+    pub(crate) async fn verify_pods(&self, host: &str, limit: Duration) -> Result<(), StepFailure> {
+        let worked = self.progress.probe_worked.get().copied();
+        let probe = self.probe(self.cx.wait().uninterruptible());
+        probe.verify_node(host, limit, worked).await
+    }
+
     /// What was begun is brought to its end, also when the operator stops the run.
     fn reconfigure<'a>(&'a self, target: &'a RollingTarget) -> Reconfigure<'a> {
         let is_member = groups::is_member(&self.cx.site, &target.host);
@@ -147,7 +164,8 @@ impl RollingContext {
             target.plane.then_some(ComponentKind::ApiServer),
         ];
         Reconfigure {
-            restarts: restarts.into_iter().flatten().collect(),
+            restarts: (self.change.list_restarts(&target.host))
+                .unwrap_or_else(|| restarts.into_iter().flatten().collect()),
             limit: self.options.ready_timeout.0,
             wait: self.cx.wait().uninterruptible(),
             ..Reconfigure::new(&self.cx, &target.host)

@@ -12,6 +12,9 @@ pub mod safety_set;
 pub mod schedule;
 pub mod snapshot;
 
+pub(crate) use drill_api_server::read_set_encryption;
+pub use drill_api_server::trial_start;
+
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::etcd_files;

@@ -3,8 +3,9 @@
 use super::{RebuildContext, text};
 use crate::engine::StepFailure;
 use crate::facts::node;
+use crate::facts::settings::items;
 use crate::facts::urls;
-use crate::ops::rebuild::configuration::{items, names_any};
+use crate::ops::rebuild::configuration::names_any;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::EventSink;
 use serde_json::json;

@@ -5,7 +5,7 @@
 use super::{RebuildContext, text};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::ops::rebuild::configuration::items;
+use crate::facts::settings::items;
 use crate::wording::count_of;
 use kopsrun_cluster::kube::KubeClient;
 use serde_json::{Value as Json, json};

@@ -3,7 +3,7 @@
 use super::{RebuildContext, text};
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
-use crate::ops::rebuild::configuration::items;
+use crate::facts::settings::items;
 use crate::ops::rebuild::differences;
 use crate::tools::backup::record;
 use crate::wording::{count_of, list_some};

@@ -3,6 +3,7 @@
 mod aside;
 mod backup;
 mod control_plane;
+pub(super) mod keys;
 mod kubelets;
 mod prepare;
 mod restore;
@@ -38,6 +39,11 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         kubelets::step(),
         backup::step(),
     ];
-    let all = data.into_iter().filter(|_| !restore.running).chain(cluster);
+    let keys = (!restore.keys.is_empty()).then(keys::step);
+    let all = keys
+        .into_iter()
+        .chain(data)
+        .filter(|_| !restore.running)
+        .chain(cluster);
     all.map(|step| step.bind_context(restore)).collect()
 }

@@ -2,11 +2,9 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::steps::create::create_context::CreateContext;
-use kopsrun_language::yaml;
-use kopsrun_safe_types::secret::Secret;
 use sha2::{Digest, Sha256};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 #[derive(Clone, Copy)]
@@ -17,47 +15,10 @@ pub(super) enum ManifestKind {
     Addons,
 }
 
-pub(in crate::steps::create) struct ManifestText {
-    pub(in crate::steps::create) path: PathBuf,
-    /// `Network` of flannel's configuration, if this is its manifest.
-    pub(in crate::steps::create) flannel_network: Option<String>,
-    /// It may have Secrets.
-    text: Secret<String>,
-}
-
 struct ManifestBatch {
     creation: Arc<CreateContext>,
     stage: &'static str,
     files: Vec<ManifestText>,
-}
-
-pub(in crate::steps::create) fn read_manifests<'a>(
-    paths: impl IntoIterator<Item = &'a PathBuf>,
-) -> Result<Vec<ManifestText>, StepFailure> {
-    let each = paths.into_iter().map(|path| {
-        let refusal = |why: &str| StepFailure::new(format!("the manifest {} {why}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            refusal(&format!("can't be read: {error}"))
-                .hint("name a file on the controller, not a URL; a relative path begins at the inventory's directory")
-        })?;
-        let documents = yaml::parse(&text, &Arc::from(path.as_path()))
-            .map_err(|fault| refusal(&format!("is not valid YAML: {}", fault.message)))?;
-        if !documents.iter().any(|document| document.get("kind").is_some()) {
-            return Err(refusal("has no Kubernetes object"));
-        }
-        Ok(ManifestText {
-            path: path.clone(),
-            flannel_network: documents.iter().find_map(find_flannel_network),
-            text: Secret::new(text),
-        })
-    });
-    each.collect()
-}
-
-fn find_flannel_network(document: &yaml::YamlNode) -> Option<String> {
-    let text = document.get("data")?.get("net-conf.json")?.as_str()?;
-    let configuration: serde_json::Value = serde_json::from_str(text).ok()?;
-    configuration["Network"].as_str().map(str::to_owned)
 }
 
 pub(super) fn step(

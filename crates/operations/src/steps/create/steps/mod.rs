@@ -4,6 +4,7 @@ mod control_plane;
 mod join;
 pub(super) mod manifests;
 pub(super) mod marks;
+mod node_files;
 mod verify;
 
 use super::{CreationFindings, SeedSteps};
@@ -26,6 +27,7 @@ impl CreationFindings {
         let first = vec![
             marks::set_step(creation),
             preparation.step(),
+            node_files::step(creation),
             control_plane::preflight_step(creation),
         ];
         Ok(PlanPart::new(self.notes.clone(), first)

@@ -7,6 +7,7 @@ use crate::facts::node::api;
 use crate::steps::rolling::{RollingContext, RollingTarget, names};
 use crate::steps::{drain, maintenance_cordon, readiness, supervise};
 use futures::future::join_all;
+use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -116,17 +117,30 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         return Err(StepFailure::stopped_by_operator());
     }
     rollout.can_take_down(&wave.targets).await?;
+    let restarts = Vec::from_iter(
+        wave.targets
+            .iter()
+            .map(|one| rollout.change.list_restarts(&one.host)),
+    );
     if rollout.progress.probe_worked.get().is_none() {
-        let works = rollout
-            .probe(rollout.cx.wait())
-            .works_on_other_nodes()
-            .await;
+        let mut all = restarts.iter();
+        let touches_pods = all.any(|own| {
+            own.as_ref()
+                .is_none_or(|own| own.contains(&ComponentKind::Kubelet))
+        });
+        let works = touches_pods
+            && rollout
+                .probe(rollout.cx.wait())
+                .works_on_other_nodes()
+                .await;
         rollout.progress.probe_worked.get_or_init(|| works);
     }
     for target in &wave.targets {
         rollout.check_node_works(target).await?;
     }
-    rollout.check_workloads(&wave.targets).await?;
+    if restarts.contains(&None) || wave.targets.iter().any(|target| target.is_node) {
+        rollout.check_workloads(&wave.targets).await?;
+    }
     // Those checks may have taken minutes.
     rollout.can_take_down(&wave.targets).await?;
     let each = wave.targets.iter().map(|target| async {
@@ -134,6 +148,9 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         let mut half_way = wave.lock_progress();
         match (&result, half_way.get_mut(&target.host)) {
             (Ok(()), _) => drop(half_way.remove(&target.host)),
+            (Err(_), Some(progress)) if rollout.change.has_rolled_back(&target.host) => {
+                *progress = NodeProgress::Held;
+            }
             (Err(failure), Some(NodeProgress::Changed(why))) => why.clone_from(&failure.message),
             _ => {}
         }
@@ -149,7 +166,9 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
     for target in &wave.targets {
         match half_way.get(&target.host) {
             Some(NodeProgress::Held) => {
-                released.push(maintenance_cordon::release(&rollout.kube, &target.name).await?);
+                if target.is_node {
+                    released.push(maintenance_cordon::release(&rollout.kube, &target.name).await?);
+                }
                 rollout.change.note_service(rollout, &target.host, true)?;
             }
             Some(NodeProgress::Changed(why)) => {
@@ -227,12 +246,7 @@ impl NodeWave {
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
             rollout
-                .probe(rollout.cx.wait().uninterruptible())
-                .verify_node(
-                    host,
-                    rollout.options.ready_timeout.0,
-                    rollout.progress.probe_worked.get().copied(),
-                )
+                .verify_pods(host, rollout.options.ready_timeout.0)
                 .await?;
         }
         self.hook(HookMoment::After, target).await?;

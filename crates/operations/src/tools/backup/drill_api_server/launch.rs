@@ -53,16 +53,16 @@ const FLAGS: &[&str] = &[
     "--profiling=false",
 ];
 
-/// Runs the API server, and cleans up for a controller that was killed: one that lives creates `api.alive` again and again.
-/// The program has another name, so that nothing takes it for the node's API server. It is the first to go when memory is short.
+/// Runs its arguments, and cleans up for a controller that was killed: one that lives creates `api.alive` again and again.
+/// The program is the first to go when memory is short.
 /// This is shell because it has to outlive the agent.
 const SUPERVISE: &str = "echo 1000 >/proc/self/oom_score_adj; \
-    { nice -n 19 ./drill-apiserver \"$@\"; echo $? >api.ended; } & \
+    { nice -n 19 \"$@\"; echo $? >api.ended; } & \
     while rm api.alive; do sleep 60; done; d=$(pwd -P); cd /; \
     for p in /proc/[0-9]*; do [ \"$(readlink $p/cwd)\" != \"$d\" ] || kill -KILL ${p#/proc/}; done; rm -rf \"$d\"";
 
-fn list_flags(minor: u32, port: u16, is_encrypted: bool) -> Vec<String> {
-    // It writes some objects of its own when it starts, and ends if the cluster's admission rules refuse them.
+/// An API server writes some objects of its own when it starts, and ends if the cluster's admission rules refuse them.
+pub(super) fn list_disabled_plugins(minor: u32) -> Vec<&'static str> {
     let plugins = [
         (0, "MutatingAdmissionWebhook"),
         (0, "ValidatingAdmissionWebhook"),
@@ -70,7 +70,29 @@ fn list_flags(minor: u32, port: u16, is_encrypted: bool) -> Vec<String> {
         (32, "MutatingAdmissionPolicy"),
     ];
     let known = plugins.iter().filter(|(since, _)| minor >= *since);
-    let known: Vec<&str> = known.map(|(_, name)| *name).collect();
+    known.map(|(_, name)| *name).collect()
+}
+
+/// Below the ports of Services and of outgoing connections.
+pub(super) fn choose_port() -> u16 {
+    20_000 + (jiff::Timestamp::now().subsec_microsecond() % 10_000) as u16
+}
+
+/// Starts a command line in the directory. Its output goes to `api.log`, its exit code to `api.ended`.
+pub(super) async fn supervise(
+    directory: &EtcdDirectory,
+    command: &str,
+) -> Result<(), ApiDrillError> {
+    let script = format!(
+        "rm -f api.ended; : >api.alive; setsid sh -c {} sh {command} >api.log 2>&1 </dev/null & echo $! >api.pid",
+        quote(SUPERVISE)
+    );
+    directory.run_script(&script).await?;
+    Ok(())
+}
+
+fn list_flags(minor: u32, port: u16, is_encrypted: bool) -> Vec<String> {
+    let known = list_disabled_plugins(minor);
     let mut flags: Vec<String> = FLAGS.iter().map(|&flag| flag.to_owned()).collect();
     flags.push(format!("--disable-admission-plugins={}", known.join(",")));
     flags.push(format!("--secure-port={port}"));
@@ -127,14 +149,10 @@ pub(super) async fn start(
     let provide = format!("{provide} {} drill-apiserver", quote(&program.path));
     directory.run_script(&provide).await?;
     for _ in 0..5 {
-        // Below the ports of Services and of outgoing connections.
-        let port = 20_000 + (jiff::Timestamp::now().subsec_microsecond() % 10_000) as u16;
+        let port = choose_port();
         let flags = list_flags(program.version.minor, port, keys.is_some()).join(" ");
-        let script = format!(
-            "rm -f api.ended; : >api.alive; setsid sh -c {} sh {flags} >api.log 2>&1 </dev/null & echo $! >api.pid",
-            quote(SUPERVISE)
-        );
-        directory.run_script(&script).await?;
+        // It has another name, so that nothing takes it for the node's API server.
+        supervise(directory, &format!("./drill-apiserver {flags}")).await?;
         if let Some(kube) = wait_for_answer(directory, &credentials, port).await? {
             return Ok(kube);
         }

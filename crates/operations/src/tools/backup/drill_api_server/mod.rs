@@ -4,17 +4,18 @@
 //! the encryption keys.
 
 mod credentials;
-mod encryption_config;
 mod etcd_directory;
 mod find_program;
 mod launch;
 mod read_objects;
+pub mod trial_start;
 
 use super::drill::{DrillPrograms, note};
 use super::drill_host;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::facts::encryption::{self, EncryptionFile, NodeEncryption};
 use etcd_directory::EtcdDirectory;
 use find_program::ApiServerProgram;
 use futures::future::join_all;
@@ -29,7 +30,6 @@ use std::path::Path;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const ENCRYPTION_FLAG: &str = "encryption-provider-config";
 const CONNECT: Duration = Duration::from_secs(30);
 
 pub(super) struct ApiServerDrill<'a> {
@@ -197,21 +197,69 @@ impl ApiServerDrill<'_> {
         ApiServerProgram::find_on_node(remote, self.version()).await
     }
 
-    /// That of the first control-plane node in the set that has one.
+    /// That of the first control-plane node in the set that has one. A set with only a snapshot is restored with the nodes' keys.
     async fn read_encryption_config(&self) -> Result<Option<Secret<Vec<u8>>>, ApiDrillError> {
-        for plane in self
-            .set
-            .manifest
-            .control_planes(&groups::control_plane_hosts(self.site))
-        {
-            let files = self.set.read_api_server(plane, &self.site.backup_keys);
-            let files = files.await.map_err(StepFailure::from)?.unwrap_or_default();
-            let Some(file) = files.file_of_flag(ENCRYPTION_FLAG) else {
-                continue;
-            };
-            let config = encryption_config::rewrite(file.content.expose());
-            return config.map(Some).map_err(ApiDrillError::Unavailable);
+        let mut file = self.set_keys().await?;
+        if self.set.manifest.nodes.is_empty() {
+            file = self.read_node_keys().await;
         }
-        Ok(None)
+        if file.as_ref().is_some_and(EncryptionFile::has_kms) {
+            let why = "the encryption configuration names a KMS plugin, and a drill never calls the cluster's KMS";
+            return Err(ApiDrillError::Unavailable(why.to_owned()));
+        }
+        Ok(file.map(|file| Secret::new(file.to_bytes())))
     }
+
+    async fn set_keys(&self) -> Result<Option<EncryptionFile>, ApiDrillError> {
+        let Some(text) = read_set_encryption(self.site, self.set).await? else {
+            return Ok(None);
+        };
+        let why = "the encryption configuration can't be parsed, or names an unknown provider";
+        let file = EncryptionFile::parse(text.expose());
+        file.map(Some)
+            .ok_or_else(|| ApiDrillError::Unavailable(why.to_owned()))
+    }
+
+    async fn read_node_keys(&self) -> Option<EncryptionFile> {
+        for host in groups::control_plane_hosts(self.site) {
+            if let Some(Ok(remote)) = self.site.host_within(&host, CONNECT).await
+                && let Ok(NodeEncryption {
+                    file: Some(file),
+                    retired,
+                    ..
+                }) = NodeEncryption::read(remote).await
+            {
+                let text = format!(
+                    "the set has no encryption keys, so those of {host} are used; a set from `kopsrun backup create` has its own"
+                );
+                note(self.sink, MessageLevel::Warning, text);
+                let retired = retired.map(|one| one.content).unwrap_or_default();
+                return Some(
+                    file.content
+                        .with_readers(Vec::from_iter(retired.keys()).into_iter()),
+                );
+            }
+        }
+        None
+    }
+}
+
+/// The text of the encryption configuration of the first control-plane node in the set that has one.
+pub(crate) async fn read_set_encryption(
+    site: &ClusterSite,
+    set: &BackupSet,
+) -> Result<Option<Secret<Vec<u8>>>, StepFailure> {
+    for plane in set
+        .manifest
+        .control_planes(&groups::control_plane_hosts(site))
+    {
+        let files = set
+            .read_api_server(plane, &site.backup_keys)
+            .await?
+            .unwrap_or_default();
+        if let Some(file) = files.file_of_flag(encryption::FLAG) {
+            return Ok(Some(file.content.clone()));
+        }
+    }
+    Ok(None)
 }

@@ -2,6 +2,8 @@
 
 use crate::engine;
 use crate::engine::StepFailure;
+use crate::facts::api_resources::is_plain;
+use crate::facts::settings::items;
 use kopsrun_backup::ApiServerReads;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use serde_json::Value as Json;
@@ -40,7 +42,7 @@ pub(super) async fn read_all(
     })?;
     for resource in WEBHOOKS {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
-        let add = |one: &Json| reads.webhooks += items(&one["webhooks"]).len() as u64;
+        let add = |one: &Json| reads.webhooks += items(&one["webhooks"]).count() as u64;
         let listed = list(kube, &path, count(resource), add).await;
         listed.map_err(|why| failure(resource, why))?;
     }
@@ -69,19 +71,10 @@ pub(super) async fn read_all(
     Ok(reads)
 }
 
-fn items(list: &Json) -> &[Json] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn is_plain(text: &str) -> bool {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    !text.is_empty() && text.chars().all(allowed)
-}
-
 /// In the stored version if that is served, because it needs no conversion. None: no version is served.
 fn list_path(definition: &Json) -> Option<String> {
     let spec = &definition["spec"];
-    let served = items(&spec["versions"]).iter();
+    let served = items(&spec["versions"]);
     let served = served.filter(|version| version["served"] == true);
     let version = served.min_by_key(|version| version["storage"] != true)?;
     let parts = [&spec["group"], &version["name"], &spec["names"]["plural"]];
@@ -90,7 +83,7 @@ fn list_path(definition: &Json) -> Option<String> {
 }
 
 /// How many objects there are; an error if fewer than `stored`.
-async fn list(
+pub(super) async fn list(
     kube: &KubeClient,
     path: &str,
     stored: u64,

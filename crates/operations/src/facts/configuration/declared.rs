@@ -1,0 +1,287 @@
+//! The settings that the inventory declares beside kubeadm's three documents: patches, files, and the encryption of Secrets.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::spec::ClusterSpec;
+use kopsrun_backup::clean_path;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::{ENCRYPTION_DIR, KUBEADM_PATCHES, MANIFESTS};
+use kopsrun_safe_types::secret::Secret;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+pub(crate) const FILES: &str = "kube_control_plane_files";
+pub(crate) const PATCHES: &str = "kubeadm_patches";
+pub(crate) const ENCRYPT: &str = "kube_encrypt_secret_data";
+const KUBELET: &str = "kubelet_configuration";
+/// Nothing else would show that one of these is misspelt.
+const VARIABLES: [&str; 7] = [
+    FILES,
+    PATCHES,
+    ENCRYPT,
+    KUBELET,
+    "kube_addon_manifests",
+    "kube_proxy_configuration",
+    "kubeadm_cluster_configuration",
+];
+/// kubeadm's name for the kubelet as the target of a patch.
+const KUBELET_TARGET: &str = "kubeletconfiguration";
+/// Larger files are left out where a host's files are read.
+const LARGEST_FILE: usize = 512 << 10;
+
+/// A file for the control-plane components of a node.
+#[derive(Clone)]
+pub(crate) struct DeclaredFile {
+    pub(crate) path: String,
+    pub(crate) content: Secret<Vec<u8>>,
+}
+
+/// The texts of kubeadm's patch files by their paths, which is the order in which it applies them.
+pub(crate) type PatchFiles = BTreeMap<String, String>;
+
+/// What the inventory has for one node.
+#[derive(Clone, Default)]
+pub(crate) struct DeclaredNodeFiles {
+    pub(crate) patches: PatchFiles,
+    pub(crate) files: Vec<DeclaredFile>,
+}
+
+fn patch_target(kind: ComponentKind) -> &'static str {
+    match kind {
+        ComponentKind::Kubelet => KUBELET_TARGET,
+        other => other.program(),
+    }
+}
+
+/// Those of one component.
+pub(crate) fn select_patches(all: &PatchFiles, kind: ComponentKind) -> PatchFiles {
+    let prefix = format!("{KUBEADM_PATCHES}/{}", patch_target(kind));
+    let mut own = all.clone();
+    own.retain(|path, _| path.starts_with(&prefix));
+    own
+}
+
+/// One of its words is. kubespray has hundreds of variables that begin as ours do.
+fn is_misspelling(name: &str, known: &str) -> bool {
+    let mut differing = name
+        .split('_')
+        .zip(known.split('_'))
+        .filter(|(word, meant)| word != meant);
+    name.split('_').count() == known.split('_').count()
+        && (differing.next())
+            .is_some_and(|(word, meant)| !host::suggestions::nearest(meant, [word], 1).is_empty())
+        && differing.next().is_none()
+}
+
+/// # Errors
+/// A variable of the host has nearly the name of one that kopsrun reads, and that one is not set.
+pub(crate) fn check_variable_names(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
+    let Ok(all) = site.inventory.vars(host) else {
+        return Ok(());
+    };
+    for name in all.keys().map(|name| &**name) {
+        let is_meant = |known: &&str| !all.contains_key(*known) && is_misspelling(name, known);
+        if let Some(meant) = VARIABLES.into_iter().find(is_meant) {
+            let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
+            return Err(StepFailure::new(why).hint(format!("did you mean {meant}?")));
+        }
+    }
+    Ok(())
+}
+
+fn read_list(site: &ClusterSite, host: &str, name: &str) -> Result<Vec<Json>, StepFailure> {
+    match (site.value)(host, name)?.unwrap_or_default() {
+        Json::Null => Ok(Vec::new()),
+        Json::Array(list) => Ok(list),
+        _ => Err(StepFailure::new(format!("{host}: `{name}` must be a list"))),
+    }
+}
+
+fn check_keys(entry: &Json, known: &[&str]) -> Result<(), StepFailure> {
+    let expected = known.join(", ");
+    let entries = entry.as_object();
+    let entries =
+        entries.ok_or_else(|| StepFailure::new(format!("expected the keys {expected}")))?;
+    match entries.keys().find(|key| !known.contains(&key.as_str())) {
+        Some(key) => Err(
+            StepFailure::new(format!("unknown key '{key}'; expected {expected}"))
+                .suggest(key, known),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// The format is kubespray's.
+fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailure> {
+    check_keys(entry, &["target", "type", "patch"])?;
+    let mut targets = ComponentKind::CONTROL_PLANE.map(patch_target).to_vec();
+    targets.push(KUBELET_TARGET);
+    let target = entry["target"].as_str().unwrap_or_default();
+    if !targets.contains(&target) {
+        let why = format!("the target must be one of {}", targets.join(", "));
+        return Err(StepFailure::new(why).suggest(target, &targets));
+    }
+    let kind = entry["type"].as_str().unwrap_or("strategic");
+    match (kind, &entry["patch"]) {
+        ("strategic" | "merge", Json::Object(_)) => {}
+        ("json", Json::Array(_)) if target != KUBELET_TARGET => {}
+        _ => {
+            return Err(StepFailure::new(
+                "expected a mapping with the type strategic or merge, or for a static pod a list with the type json",
+            ));
+        }
+    }
+    let path = format!("{KUBEADM_PATCHES}/{target}{:03}+{kind}.json", index + 1);
+    Ok((path, format!("{}\n", entry["patch"])))
+}
+
+/// The keys are those of Ansible's `copy`. `dir`: where a relative `src` begins.
+fn parse_file(entry: &Json, dir: &Path) -> Result<DeclaredFile, StepFailure> {
+    check_keys(entry, &["dest", "src", "content"])?;
+    let dest = entry["dest"].as_str().filter(|dest| dest.starts_with('/'));
+    let path = dest.and_then(|dest| clean_path("/", dest));
+    let path = path.ok_or_else(|| StepFailure::new("`dest` must be an absolute path"))?;
+    let mut taken = [MANIFESTS, KUBEADM_PATCHES, ENCRYPTION_DIR].into_iter();
+    if let Some(taken) = taken.find(|taken| Path::new(&path).starts_with(taken)) {
+        return Err(StepFailure::new(format!("`dest` must be outside {taken}")));
+    }
+    let content = match (&entry["src"], &entry["content"]) {
+        // Our own path, or the operator's.
+        (Json::String(src), Json::Null) => std::fs::read(dir.join(src)).map_err(|error| {
+            StepFailure::new(format!("{src} can't be read: {error}"))
+                .hint("name a file on the controller; a relative path begins at the inventory's directory")
+        })?,
+        (Json::Null, Json::String(text)) => text.clone().into_bytes(),
+        (Json::Null, document @ Json::Object(_)) => format!("{document:#}\n").into_bytes(),
+        _ => return Err(StepFailure::new("expected either `src` or `content`")),
+    };
+    if content.len() > LARGEST_FILE {
+        let why = format!("the file has more than {} KiB", LARGEST_FILE >> 10);
+        return Err(StepFailure::new(why));
+    }
+    let content = Secret::new(content);
+    Ok(DeclaredFile { path, content })
+}
+
+impl DeclaredNodeFiles {
+    /// A `kubelet_configuration` that differs from the control plane's becomes a patch: `kubeadm upgrade` keeps nothing else of one node.
+    ///
+    /// # Errors
+    /// A variable has the wrong form, or a file can't be read.
+    pub(crate) fn read(
+        site: &ClusterSite,
+        spec: &ClusterSpec,
+        host: &str,
+    ) -> Result<Self, StepFailure> {
+        let locate = |name: &'static str, index: usize| {
+            move |why: StepFailure| StepFailure {
+                message: format!("{host}: item {} of `{name}`: {why}", index + 1),
+                ..why
+            }
+        };
+        let mut found = Self::default();
+        match (site.value)(host, KUBELET)?.unwrap_or_default() {
+            own if own.is_null() || own == json!({}) || own == spec.kubelet_overrides => {}
+            own if own.is_object() => {
+                let path = format!("{KUBEADM_PATCHES}/{KUBELET_TARGET}000+merge.json");
+                found.patches.insert(path, format!("{own}\n"));
+            }
+            _ => {
+                return Err(StepFailure::new(format!(
+                    "{host}: `{KUBELET}` must be a mapping"
+                )));
+            }
+        }
+        for (index, entry) in read_list(site, host, PATCHES)?.iter().enumerate() {
+            let (path, text) = parse_patch(index, entry).map_err(locate(PATCHES, index))?;
+            found.patches.insert(path, text);
+        }
+        if !spec.is_plane(host) {
+            found.patches = select_patches(&found.patches, ComponentKind::Kubelet);
+            return Ok(found);
+        }
+        let dir = (site.variable)(host, "inventory_dir").unwrap_or_default();
+        for (index, entry) in read_list(site, host, FILES)?.iter().enumerate() {
+            let mut file = parse_file(entry, Path::new(&dir));
+            if let Ok(new) = &file
+                && found.files.iter().any(|other| other.path == new.path)
+            {
+                file = Err(StepFailure::new("an earlier item has the same `dest`"));
+            }
+            found.files.push(file.map_err(locate(FILES, index))?);
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn explain<T>(result: Result<T, StepFailure>) -> String {
+        let why = result.err().expect("an error");
+        format!("{why} {}", why.hints.join(" "))
+    }
+
+    #[test]
+    fn kubesprays_variables_are_no_misspellings() {
+        let is_wrong = |name: &&str| VARIABLES.iter().any(|known| is_misspelling(name, known));
+        assert!(
+            [
+                "kublet_configuration",
+                "kubeadm_patch",
+                "kube_addons_manifests"
+            ]
+            .iter()
+            .all(is_wrong)
+        );
+        assert!(
+            ![
+                "kubeadm_images",
+                "kubeadm_patches_dir",
+                "kube_control_plane_port",
+                "kubeadm_phases"
+            ]
+            .iter()
+            .any(is_wrong)
+        );
+    }
+
+    #[test]
+    fn patch_gets_a_file_name_that_kubeadm_reads() {
+        let patch = json!({ "target": "kube-scheduler", "patch": { "spec": {} } });
+        let (path, _) = parse_patch(1, &patch).expect("a patch");
+        assert!(path.ends_with("/kube-scheduler002+strategic.json"));
+        for (entry, expected) in [
+            (
+                json!({ "target": "kube-apiservr" }),
+                "did you mean kube-apiserver",
+            ),
+            (json!({ "targt": "etcd" }), "did you mean target"),
+            (
+                json!({ "target": KUBELET_TARGET, "type": "json", "patch": [] }),
+                "expected a mapping",
+            ),
+        ] {
+            let text = explain(parse_patch(0, &entry));
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn file_that_would_be_a_static_pod_is_refused() {
+        for (entry, expected) in [
+            (
+                json!({ "dest": "/etc/kubernetes/a/../manifests/a", "content": "" }),
+                "must be outside",
+            ),
+            (json!({ "dest": "a", "content": "" }), "absolute"),
+            (json!({ "dest": "/a", "src": "a", "content": "" }), "either"),
+            (json!({ "dest": "/a", "src": "missing" }), "can't be read"),
+        ] {
+            let text = explain(parse_file(&entry, Path::new("/nonexistent")));
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The files with a node's settings, read in one round trip.
+
+use super::changes::{self, ComponentDocuments, SettingChange};
+use super::declared::{PatchFiles, select_patches};
+use super::documents::section_name;
+use super::kubeadm::{self, RenderedManifests};
+use super::pod;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, host_files};
+use crate::facts::settings;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::{KUBEADM_KUBELET_CONFIG, KUBEADM_PATCHES};
+use serde_json::{Value as Json, json};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+
+/// The first line of a file that `apply` has written, before the checksum of the rest. While that fits, nothing in it is a hand edit.
+const STAMP: &str = "# Written by kopsrun apply. SHA-256 of the lines below: ";
+
+pub(crate) fn add_stamp(text: &str) -> String {
+    format!("{STAMP}{}\n{text}", hex::encode(Sha256::digest(text)))
+}
+
+pub(crate) fn has_stamp(content: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(content);
+    text.split_once('\n')
+        .is_some_and(|(_, rest)| add_stamp(rest) == text)
+}
+
+/// Where kubeadm writes a component's settings.
+pub(crate) fn settings_path(kind: ComponentKind) -> String {
+    match kind {
+        ComponentKind::Kubelet => KUBEADM_KUBELET_CONFIG.to_owned(),
+        _ => settings::manifest_path(kind),
+    }
+}
+
+pub(crate) struct InstalledSettings {
+    pub(crate) remote: RemoteHost,
+    pub(crate) files: BTreeMap<String, HostFile>,
+    documents: BTreeMap<ComponentKind, Json>,
+}
+
+/// A component's file as it should be, and what that changes.
+pub(crate) struct ComparedComponent {
+    pub(crate) kind: ComponentKind,
+    pub(crate) desired: Json,
+    pub(crate) changes: Vec<SettingChange>,
+}
+
+impl InstalledSettings {
+    /// `more`: further paths.
+    pub(crate) async fn read(
+        remote: RemoteHost,
+        is_plane: bool,
+        more: &[&str],
+    ) -> Result<Self, StepFailure> {
+        let mut kinds = vec![ComponentKind::Kubelet];
+        if is_plane {
+            kinds.extend(
+                ComponentKind::CONTROL_PLANE
+                    .into_iter()
+                    .chain([ComponentKind::Etcd]),
+            );
+        }
+        let own = Vec::from_iter(kinds.iter().map(|kind| settings_path(*kind)));
+        let paths = own.iter().map(String::as_str).chain([KUBEADM_PATCHES]);
+        let files =
+            host_files::files(&remote, &Vec::from_iter(paths.chain(more.iter().copied()))).await?;
+        let mut documents = BTreeMap::new();
+        for (kind, path) in kinds.into_iter().zip(&own) {
+            if let Some(file) = files.get(path) {
+                let place = format!("{}: {path}", remote.name);
+                documents.insert(
+                    kind,
+                    settings::require_document(file.bytes.expose(), &place)?,
+                );
+            }
+        }
+        Ok(Self {
+            remote,
+            files,
+            documents,
+        })
+    }
+
+    /// Null: the node has no such file.
+    pub(crate) fn document(&self, kind: ComponentKind) -> &Json {
+        self.documents.get(&kind).unwrap_or(&Json::Null)
+    }
+
+    pub(crate) fn content(&self, path: &str) -> Option<&[u8]> {
+        Some(self.files.get(path)?.bytes.expose())
+    }
+
+    pub(crate) fn list_patches(&self) -> PatchFiles {
+        let is_patch = |path: &str| {
+            path.rsplit_once('/')
+                .is_some_and(|parts| parts.0 == KUBEADM_PATCHES)
+        };
+        let patches = self.files.iter().filter(|(path, _)| is_patch(path));
+        patches
+            .map(|(path, file)| {
+                (
+                    path.clone(),
+                    String::from_utf8_lossy(file.bytes.expose()).into_owned(),
+                )
+            })
+            .collect()
+    }
+
+    /// With the tags of the images that run: only `upgrade` changes those.
+    async fn render(
+        &self,
+        site: &ClusterSite,
+        cluster: &Json,
+        patches: &PatchFiles,
+    ) -> Result<RenderedManifests, String> {
+        let api_server = self.document(ComponentKind::ApiServer);
+        let mut rendered =
+            kubeadm::render(site, &self.remote, (cluster, api_server), patches).await?;
+        for (kind, new) in ComponentKind::CONTROL_PLANE
+            .into_iter()
+            .zip(&mut rendered.pods)
+        {
+            let (name, _) = pod::split_image(pod::image_of(new));
+            let live = pod::image_of(self.document(kind));
+            let image = format!("{name}{}", &live[pod::split_image(live).0.len()..]);
+            new["spec"]["containers"][0]["image"] = json!(image);
+        }
+        Ok(rendered)
+    }
+
+    /// Compares the manifests that the node has. `configured`: the ConfigMap's ClusterConfiguration.
+    ///
+    /// # Errors
+    /// kubeadm's reason why it can't render them.
+    pub(crate) async fn compare_manifests(
+        &self,
+        site: &ClusterSite,
+        configured: &Json,
+        (desired, patches): (&Json, &PatchFiles),
+    ) -> Result<Vec<ComparedComponent>, String> {
+        let own_patches = self.list_patches();
+        let before = self.render(site, configured, &own_patches).await?;
+        let after = if (configured, &own_patches) == (desired, patches) {
+            before.clone()
+        } else {
+            self.render(site, desired, patches).await?
+        };
+        let all = ComponentKind::CONTROL_PLANE
+            .into_iter()
+            .zip(before.pods.iter().zip(after.pods));
+        let present = all.filter(|(kind, _)| !self.document(*kind).is_null());
+        let compared = present.map(|(kind, (old, new))| {
+            let pods = ComponentDocuments {
+                live: self.document(kind),
+                configured: old,
+                desired: &new,
+            };
+            let changes =
+                changes::compare_manifest(kind, pods, &desired[section_name(kind)], before.kubeadm);
+            ComparedComponent {
+                kind,
+                desired: new,
+                changes,
+            }
+        });
+        Ok(compared.collect())
+    }
+
+    /// The same for the kubelet. None: the node or the cluster lacks kubeadm's document.
+    pub(crate) fn compare_kubelet(
+        &self,
+        configured: &Json,
+        (desired, patches): (&Json, &PatchFiles),
+    ) -> Option<ComparedComponent> {
+        let (kind, live) = (
+            ComponentKind::Kubelet,
+            self.documents.get(&ComponentKind::Kubelet)?,
+        );
+        if configured.is_null() {
+            return None;
+        }
+        let render =
+            |shared, patches| changes::render_kubelet(shared, live, &select_patches(patches, kind));
+        let own_patches = self.list_patches();
+        let (old, new) = (render(configured, &own_patches), render(desired, patches));
+        let changes = changes::compare_kubelet(
+            ComponentDocuments {
+                live,
+                configured: &old,
+                desired: &new,
+            },
+            configured,
+        );
+        Some(ComparedComponent {
+            kind,
+            desired: new,
+            changes,
+        })
+    }
+}

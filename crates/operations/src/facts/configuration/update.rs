@@ -1,0 +1,48 @@
+//! New files for one component of one node. `steps::change_settings` puts them in place.
+
+use super::changes::SettingChange;
+use kopsrun_backup::find_certificates::{FileRights, HostFile};
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_safe_types::secret::Secret;
+
+#[derive(Clone)]
+pub(crate) struct FileUpdate {
+    pub(crate) path: String,
+    /// What the plan has found there. Anything else is not overwritten.
+    pub(crate) before: Option<Secret<Vec<u8>>>,
+    /// None: the file is removed.
+    pub(crate) after: Option<Secret<Vec<u8>>>,
+    pub(crate) rights: FileRights,
+}
+
+impl FileUpdate {
+    /// A file keeps its rights. Only root reads a new one.
+    pub(crate) fn new(path: &str, found: Option<&HostFile>, after: Option<&[u8]>) -> Self {
+        Self {
+            path: path.to_owned(),
+            before: found.map(|file| file.bytes.clone()),
+            after: after.map(|bytes| Secret::new(bytes.to_vec())),
+            rights: found.map_or_else(|| ["0600", "0", "0"].map(str::to_owned), HostFile::rights),
+        }
+    }
+
+    /// None: the file is as it should be.
+    pub(crate) fn if_needed(
+        path: &str,
+        found: Option<&HostFile>,
+        after: Option<&[u8]>,
+    ) -> Option<Self> {
+        (found.map(|file| file.bytes.expose().as_slice()) != after)
+            .then(|| Self::new(path, found, after))
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct ComponentUpdate {
+    pub(crate) kind: ComponentKind,
+    /// In the order in which they are written: a manifest comes after the files that it names.
+    pub(crate) files: Vec<FileUpdate>,
+    /// False where the component reads none of the files.
+    pub(crate) restarts: bool,
+    pub(crate) changes: Vec<SettingChange>,
+}

@@ -1,0 +1,419 @@
+//! The keys with which API servers encrypt objects in etcd: <https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/>.
+//!
+//! The first key of a list writes, and all of them read. No message quotes a file, and no type here can be printed.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups, host_files};
+use crate::facts::machine::read_machine;
+use crate::facts::settings::parse_document;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use constcat::concat;
+use futures::future::try_join_all;
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_backup::{ProviderKey, clean_path};
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::layout::ENCRYPTION_DIR;
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
+use kopsrun_cluster::{EtcdCluster, RemoteHost};
+use kopsrun_safe_types::secret::Secret;
+use rand::RngCore;
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+
+pub(crate) const FLAG: &str = "encryption-provider-config";
+/// Where kopsrun puts the file if it turns the encryption on.
+pub(crate) const OWN_FILE: &str = concat!(ENCRYPTION_DIR, "/configuration.json");
+/// The keys that rotations have removed. No API server reads it. A snapshot from before a rotation can't be restored without them.
+pub(crate) const RETIRED_FILE: &str = concat!(ENCRYPTION_DIR, "/retired.json");
+/// A key in etcd, there from the first step of a rotation to its last. The files don't show whether the old values are out of the
+/// database. Its value is the cluster's id, so that it means nothing after a restore.
+pub(crate) const ROTATION_MARK: &str = "/kopsrun/secrets-rotation";
+pub(crate) const SECRETS: &str = "secrets";
+/// Below it the API servers keep their objects.
+pub(crate) const REGISTRY: &str = "/registry/";
+const IDENTITY: &str = "identity";
+const KMS: &str = "kms";
+const OWN_NAME: &str = "kopsrun-";
+
+/// One way to read a value. `identity` is plain text, and has neither a name nor a secret.
+#[derive(Clone)]
+pub(crate) struct EncryptionKey {
+    pub(crate) provider: String,
+    pub(crate) name: String,
+    secret: Secret<String>,
+}
+
+impl PartialEq for EncryptionKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.id() == other.id() && self.secret.expose() == other.secret.expose()
+    }
+}
+
+impl EncryptionKey {
+    pub(crate) fn identity() -> Self {
+        Self {
+            provider: IDENTITY.to_owned(),
+            name: String::new(),
+            secret: Secret::new(String::new()),
+        }
+    }
+
+    /// Its name has a random part: after a restore, a number may come again.
+    pub(crate) fn generate(number: u32) -> Self {
+        let (mut random, mut secret) = (rand::rng(), [0; 32]);
+        random.fill_bytes(&mut secret);
+        Self {
+            provider: "secretbox".to_owned(),
+            name: format!("{OWN_NAME}{number}-{:08x}", random.next_u32()),
+            secret: Secret::new(STANDARD.encode(secret)),
+        }
+    }
+
+    /// The number that [`Self::generate`] was given.
+    pub(crate) fn number(&self) -> Option<u32> {
+        self.name
+            .strip_prefix(OWN_NAME)?
+            .split('-')
+            .next()?
+            .parse()
+            .ok()
+    }
+
+    pub(crate) fn is_identity(&self) -> bool {
+        self.provider == IDENTITY
+    }
+
+    /// As values in etcd name it.
+    pub(crate) fn id(&self) -> ProviderKey {
+        (self.provider.clone(), self.name.clone())
+    }
+}
+
+/// `secretbox:name`, or for none the words for plain text.
+pub(crate) fn describe_key(key: Option<&ProviderKey>) -> String {
+    match key {
+        Some((provider, name)) if provider != IDENTITY => format!("{provider}:{name}"),
+        _ => "plain text".to_owned(),
+    }
+}
+
+/// Resources that have the same keys.
+#[derive(Clone, PartialEq)]
+pub(crate) struct EncryptedResources {
+    pub(crate) resources: Vec<String>,
+    pub(crate) keys: Vec<EncryptionKey>,
+}
+
+impl EncryptedResources {
+    /// False for an entry that only excepts its resources from a later one with a wildcard.
+    pub(crate) fn is_meant(&self) -> bool {
+        self.resources.iter().any(|one| one == SECRETS)
+            || !self.keys.iter().all(EncryptionKey::is_identity)
+    }
+}
+
+/// An EncryptionConfiguration: <https://kubernetes.io/docs/reference/config-api/apiserver-config.v1/>.
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct EncryptionFile(pub(crate) Vec<EncryptedResources>);
+
+#[derive(Deserialize)]
+struct WrittenResources {
+    resources: Vec<String>,
+    providers: Vec<BTreeMap<String, Option<WrittenProvider>>>,
+}
+
+#[derive(Deserialize)]
+struct WrittenProvider {
+    #[serde(default)]
+    keys: Vec<WrittenKey>,
+    #[serde(default)]
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct WrittenKey {
+    name: String,
+    secret: String,
+}
+
+impl EncryptionFile {
+    /// None: it is no such file, or it names an unknown provider.
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+        let written: Vec<WrittenResources> =
+            serde_json::from_value(parse_document(text)?["resources"].take()).ok()?;
+        let mut file = Self::default();
+        for WrittenResources {
+            resources,
+            providers,
+        } in written
+        {
+            let mut keys = Vec::new();
+            for (provider, settings) in providers.into_iter().flatten() {
+                let key = |name, secret| EncryptionKey {
+                    provider: provider.clone(),
+                    name,
+                    secret: Secret::new(secret),
+                };
+                match provider.as_str() {
+                    IDENTITY => keys.push(EncryptionKey::identity()),
+                    KMS => keys.push(key(settings?.name, String::new())),
+                    "aescbc" | "aesgcm" | "secretbox" => {
+                        keys.extend(
+                            settings?
+                                .keys
+                                .into_iter()
+                                .map(|one| key(one.name, one.secret)),
+                        );
+                    }
+                    _ => return None,
+                }
+            }
+            file.0.push(EncryptedResources { resources, keys });
+        }
+        Some(file)
+    }
+
+    pub(crate) fn for_secrets(keys: Vec<EncryptionKey>) -> Self {
+        Self(vec![EncryptedResources {
+            resources: vec![SECRETS.to_owned()],
+            keys,
+        }])
+    }
+
+    pub(crate) fn without_key() -> Self {
+        Self::for_secrets(vec![EncryptionKey::identity()])
+    }
+
+    /// Only the known parts, so that nothing else of a host's file reaches another machine. Not for one that [`Self::has_kms`].
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        let provider = |key: &EncryptionKey| {
+            if key.is_identity() {
+                json!({ IDENTITY: {} })
+            } else {
+                json!({ &key.provider: { "keys": [{ "name": key.name, "secret": key.secret.expose() }] } })
+            }
+        };
+        let entry = |one: &EncryptedResources| json!({ "resources": one.resources, "providers": one.keys.iter().map(provider).collect::<Json>() });
+        let document = json!({
+            "apiVersion": "apiserver.config.k8s.io/v1",
+            "kind": "EncryptionConfiguration",
+            "resources": self.0.iter().map(entry).collect::<Json>(),
+        });
+        format!("{document:#}\n").into_bytes()
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &EncryptionKey> {
+        self.0.iter().flat_map(|entry| &entry.keys)
+    }
+
+    pub(crate) fn has_kms(&self) -> bool {
+        self.keys().any(|key| key.provider == KMS)
+    }
+
+    /// New Secrets are written with a key.
+    pub(crate) fn encrypts_secrets(&self) -> bool {
+        let covers = |entry: &&EncryptedResources| {
+            entry
+                .resources
+                .iter()
+                .any(|one| [SECRETS, "*.", "*.*"].contains(&one.as_str()))
+        };
+        let first = self
+            .0
+            .iter()
+            .find(covers)
+            .and_then(|entry| entry.keys.first());
+        first.is_some_and(|key| !key.is_identity())
+    }
+
+    /// The same file with another list of keys in each entry that [`EncryptedResources::is_meant`].
+    pub(crate) fn map_keys(&self, change: impl Fn(&mut Vec<EncryptionKey>)) -> Self {
+        let mut file = self.clone();
+        for entry in file.0.iter_mut().filter(|entry| entry.is_meant()) {
+            change(&mut entry.keys);
+        }
+        file
+    }
+
+    /// It also reads with these keys, and writes as before.
+    pub(crate) fn with_readers<'a>(
+        &self,
+        more: impl Iterator<Item = &'a EncryptionKey> + Clone,
+    ) -> Self {
+        self.map_keys(|keys| {
+            for key in more.clone() {
+                if !keys.contains(key) {
+                    keys.push(key.clone());
+                }
+            }
+        })
+    }
+}
+
+/// What the ClusterConfiguration needs for [`OWN_FILE`]. The directory is mounted, because a file that is replaced doesn't reach a mount of itself.
+pub(crate) fn cluster_settings() -> Json {
+    let volume = json!({ "name": "encryption", "hostPath": ENCRYPTION_DIR, "mountPath": ENCRYPTION_DIR, "readOnly": true, "pathType": "DirectoryOrCreate" });
+    json!({ "apiServer": { "extraArgs": [{ "name": FLAG, "value": OWN_FILE }], "extraVolumes": [volume] } })
+}
+
+/// Where the host has the encryption configuration of an API server.
+pub(crate) fn find_file(api_server: &ComponentConfig) -> Option<String> {
+    let inside = clean_path(&api_server.directory, api_server.flag(FLAG)?)?;
+    clean_path("/", &api_server.host_path(&inside)?)
+}
+
+/// The encryption of one control-plane node.
+pub(crate) struct NodeEncryption {
+    pub(crate) remote: RemoteHost,
+    pub(crate) api_server: ComponentConfig,
+    /// None: its API server has no encryption configuration.
+    pub(crate) file: Option<InstalledKeys>,
+    pub(crate) retired: Option<InstalledKeys>,
+}
+
+pub(crate) struct InstalledKeys {
+    pub(crate) path: String,
+    pub(crate) found: HostFile,
+    pub(crate) content: EncryptionFile,
+}
+
+/// A link is followed.
+async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKeys>, StepFailure> {
+    if remote
+        .read(path)
+        .await
+        .is_ok_and(|content| content.is_none())
+    {
+        return Ok(None);
+    }
+    let real = remote.command(&["readlink", "-f", "--", path]).await?;
+    let path = clean_path("/", real.trim()).unwrap_or_else(|| path.to_owned());
+    let found = host_files::files(remote, &[&path]).await?.remove(&path);
+    let content = found
+        .as_ref()
+        .and_then(|file| EncryptionFile::parse(file.bytes.expose()));
+    let (Some(found), Some(content)) = (found, content) else {
+        let host = &remote.name;
+        return Err(StepFailure::new(format!(
+            "{host}: {path} is no encryption configuration, or names an unknown provider"
+        )));
+    };
+    Ok(Some(InstalledKeys {
+        path,
+        found,
+        content,
+    }))
+}
+
+impl NodeEncryption {
+    /// # Errors
+    /// The host can't be read, or the file that its API server names is missing or broken.
+    pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
+        let machine = read_machine(&remote).await?;
+        let api_server = machine.component(ComponentKind::ApiServer);
+        let api_server = api_server.map(|one| one.config.clone()).unwrap_or_default();
+        let (mut file, mut retired) = (None, None);
+        if let Some(named) = api_server.flag(FLAG) {
+            let path = find_file(&api_server).unwrap_or_else(|| named.to_owned());
+            (file, retired) =
+                tokio::try_join!(read_keys(&remote, &path), read_keys(&remote, RETIRED_FILE))?;
+            if file.is_none() {
+                return Err(StepFailure::new(format!("{}: the API server's encryption configuration {path} is missing", remote.name))
+                    .hint("copy it from another control-plane node, or from a backup set: kopsrun restore certs"));
+            }
+        }
+        Ok(Self {
+            remote,
+            api_server,
+            file,
+            retired,
+        })
+    }
+
+    /// Of all control-plane hosts.
+    pub(crate) async fn read_all(site: &ClusterSite) -> Result<Vec<Self>, StepFailure> {
+        let hosts = groups::control_plane_hosts(site);
+        let each = hosts
+            .iter()
+            .map(async |host| Self::read(site.host(host).await?).await);
+        try_join_all(Vec::from_iter(each)).await
+    }
+
+    pub(crate) fn encrypts_secrets(&self) -> bool {
+        self.file
+            .as_ref()
+            .is_some_and(|file| file.content.encrypts_secrets())
+    }
+}
+
+/// The value of [`ROTATION_MARK`] in this cluster.
+pub(crate) async fn format_mark(etcd: &EtcdCluster) -> Result<Vec<u8>, StepFailure> {
+    Ok(format!("{:x}", etcd.cluster_view().await?.cluster_id).into_bytes())
+}
+
+pub(crate) async fn is_rotation_begun(etcd: &EtcdCluster) -> Result<bool, StepFailure> {
+    Ok(match etcd.get(ROTATION_MARK).await? {
+        Some(mark) => mark == format_mark(etcd).await?,
+        None => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "
+kind: EncryptionConfiguration
+resources:
+- resources: [events]
+  providers: [identity: ]
+- resources: ['*.*']
+  providers: [{aescbc: {keys: [{name: a, secret: QQ==}, {name: b, secret: Qg==}]}}, {identity: {}}]
+";
+
+    #[test]
+    fn file_keeps_its_keys_and_their_order() {
+        let file = EncryptionFile::parse(FILE.as_bytes()).expect("a file");
+        let names = Vec::from_iter(file.keys().map(|key| describe_key(Some(&key.id()))));
+        assert_eq!(names, ["plain text", "aescbc:a", "aescbc:b", "plain text"]);
+        assert!(EncryptionFile::parse(&file.to_bytes()) == Some(file.clone()));
+        assert!(file.encrypts_secrets() && !EncryptionFile::without_key().encrypts_secrets());
+        assert!(EncryptionFile::parse(FILE.replace("aescbc", "rot13").as_bytes()).is_none());
+    }
+
+    #[test]
+    fn no_spelling_brings_a_socket_to_an_api_server() {
+        let parse = |providers: &str| {
+            EncryptionFile::parse(
+                format!("resources:\n- resources: [secrets]\n  providers: {providers}\n")
+                    .as_bytes(),
+            )
+        };
+        for providers in [
+            "[{kms: {endpoint: 'unix:///x'}}]",
+            r#"[{"\u006bms": {endpoint: "unix:///x"}}]"#,
+            "[{KMS: {endpoint: 'unix:///x'}}]",
+            "[{? kms\n    : {endpoint: 'unix:///x'}}]",
+            "[{identity: {}, kms: {endpoint: 'unix:///x'}}]",
+        ] {
+            assert!(
+                parse(providers).is_none_or(|file| file.has_kms()),
+                "{providers}"
+            );
+        }
+        let kept =
+            parse("[{aescbc: {keys: [{name: k, secret: a}], kms: x}}, {identity: {kms: y}}]")
+                .expect("a file");
+        assert!(!String::from_utf8_lossy(&kept.to_bytes()).contains("kms"));
+    }
+
+    #[test]
+    fn excepted_resources_get_no_key() {
+        let key = EncryptionKey::generate(7);
+        let file = EncryptionFile::parse(FILE.as_bytes()).expect("a file");
+        let file = file.with_readers([&key, &key].into_iter());
+        assert_eq!([file.0[0].keys.len(), file.0[1].keys.len()], [1, 4]);
+        assert_eq!(key.number(), Some(7));
+    }
+}

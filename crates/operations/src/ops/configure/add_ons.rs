@@ -1,0 +1,70 @@
+//! Applies the manifests of add-ons that have changed, by the kubectl of a control-plane node.
+
+use super::{ConfigureContext, config_maps};
+use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{PlanPart, StepFailure};
+use crate::facts::manifests::{ManifestText, read_manifests};
+use crate::steps::change_settings::STEP_FILE;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+const DIR: &str = "/var/lib/kopsrun";
+
+pub(super) fn plan_part(context: &Arc<ConfigureContext>) -> PlanPart {
+    let files = context.drift.manifests.iter().enumerate();
+    PlanPart::from_steps(files.map(|(index, file)| {
+        StepDefinition::once(&format!("apply-manifest-{}", index + 1), run)
+            .title(format!("Apply {}", file.path.display()))
+            .sentence("apply it on the server's side, and roll back its workloads that don't become ready")
+            .bind_context(&Arc::new((Arc::clone(context), file.clone())))
+    }))
+}
+
+async fn run(
+    (context, file): &(Arc<ConfigureContext>, ManifestText),
+) -> Result<String, StepFailure> {
+    let host = context
+        .kube
+        .host()
+        .unwrap_or_else(|| context.spec.control_plane_hosts[0].clone());
+    let (remote, path) = (
+        context.cx.site.host(&host).await?,
+        format!("{DIR}/manifest.yaml"),
+    );
+    // A manifest that has failed is there in part, so the one before it has to be applied again too.
+    let known = read_manifests(context.spec.manifests())?;
+    let known = BTreeSet::from_iter(known.iter().map(ManifestText::checksum));
+    config_maps::record(&context.kube, |applied| {
+        applied.manifests.retain(|sum| known.contains(sum));
+    })
+    .await?;
+    remote.make_directories(&[DIR], "755").await?;
+    remote
+        .write(
+            &path,
+            file.text.expose().as_bytes(),
+            ["0600", "0", "0"],
+            false,
+        )
+        .await?;
+    let variables = vars([
+        ("settings_manifest", json!(path)),
+        (
+            "settings_timeout",
+            json!(context.options.ready_timeout.0.as_secs()),
+        ),
+    ]);
+    let applied = context
+        .cx
+        .step_file(STEP_FILE)
+        .run(&host, "manifest", variables)
+        .await;
+    applied.map_err(|why| why.hint("its other objects may have changed; to undo that, put the earlier manifest back and run apply again"))?;
+    config_maps::record(&context.kube, |applied| {
+        applied.manifests.extend([file.checksum()]);
+    })
+    .await?;
+    Ok("applied".to_owned())
+}

@@ -1,0 +1,75 @@
+//! Further names in the certificate of an API server. It keeps its key, its names and its expiry date.
+
+use crate::engine::{StepFailure, host_files};
+use crate::facts::configuration::node::NodeSettings;
+use crate::facts::configuration::pod;
+use crate::facts::configuration::update::FileUpdate;
+use crate::tools::sign_certs;
+use kopsrun_backup::find_certificates::find_authorities;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+/// Signs the new certificate on the node, and adds it to the update of its API server. Nothing is written yet.
+pub(super) async fn add_names(
+    remote: &RemoteHost,
+    node: &mut NodeSettings,
+) -> Result<(), StepFailure> {
+    let kind = ComponentKind::ApiServer;
+    let update = node.updates.iter_mut().find(|one| one.kind == kind);
+    let (Some(update), Some(manifest), false) = (
+        update,
+        node.desired.get(&kind),
+        node.missing_names.is_empty(),
+    ) else {
+        return Ok(());
+    };
+    let config = pod::read_config(manifest, kind);
+    let path = config
+        .flag("tls-cert-file")
+        .and_then(|path| config.host_path(path))
+        .unwrap_or_default();
+    let refusal = |why: &str| {
+        StepFailure::new(format!(
+            "{}: {path} can't get more names: {why}",
+            remote.name
+        ))
+    };
+    let files =
+        host_files::files(remote, &[path.rsplit_once('/').map_or("", |parts| parts.0)]).await?;
+    let mut chain = files
+        .get(&path)
+        .map(|file| IssuedCertificate::read_all(file.bytes.expose()))
+        .unwrap_or_default();
+    let old = chain
+        .first_mut()
+        .ok_or_else(|| refusal("it is no regular file with a certificate"))?;
+    let signer = find_authorities(&files)
+        .into_iter()
+        .find(|one| old.signed_by(&one.issued));
+    let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
+    let key =
+        X509Certificate::from_der(&old.der).map(|(_, parsed)| parsed.public_key().raw.to_vec());
+    let validity = [old.not_before, old.not_after];
+    let unsigned = old.issue_for_other_host(
+        &signer.issued,
+        &key.unwrap_or_default(),
+        &str::to_owned,
+        &node.missing_names,
+        validity,
+    );
+    *old = sign_certs::sign(
+        remote,
+        &signer.key,
+        &unsigned.map_err(|why| refusal(&why))?,
+        &signer.issued,
+    )
+    .await?;
+    let text: String = chain.iter().map(IssuedCertificate::pem).collect();
+    update.files.insert(
+        0,
+        FileUpdate::new(&path, files.get(&path), Some(text.as_bytes())),
+    );
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! Writes kubeadm's ConfigMaps, and kopsrun's own with what the inventory had.
+
+use super::ConfigureContext;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::configuration::documents::{
+    APPLIED, AppliedSettings, DocumentKind, SettingDocuments,
+};
+use crate::facts::configuration::find_foreign_owner;
+use crate::facts::manifests::{ManifestText, read_manifests};
+use crate::facts::settings;
+use crate::facts::spec::ClusterSpec;
+use kopsrun_cluster::kube::{ConfigMap, KubeClient, WriteResult};
+use serde_json::json;
+use std::sync::Arc;
+
+pub(super) const NAMESPACE: &str = "kube-system";
+
+type DocumentUpload = (Arc<ConfigureContext>, DocumentKind);
+
+/// Creates the ConfigMap if there is none. Nothing is written if `change` leaves it as it is.
+pub(super) async fn edit(
+    kube: &KubeClient,
+    name: &str,
+    change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
+) -> Result<(), StepFailure> {
+    let stored = kube.config_map(NAMESPACE, name).await?;
+    let mut map = stored.clone().unwrap_or_default();
+    map.metadata.namespace = Some(NAMESPACE.to_owned());
+    map.metadata.name = Some(name.to_owned());
+    change(&mut map)?;
+    let written = match stored {
+        Some(stored) if stored == map => return Ok(()),
+        Some(_) => kube.replace_config_map(&map).await?,
+        None => kube.create_config_map(&map).await?,
+    };
+    match written {
+        WriteResult::Done(_) => Ok(()),
+        WriteResult::Conflict => Err(changed_meanwhile(name)),
+    }
+}
+
+fn changed_meanwhile(name: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "somebody else has just changed the ConfigMap {name}"
+    ))
+}
+
+pub(super) async fn record(
+    kube: &KubeClient,
+    change: impl FnOnce(&mut AppliedSettings),
+) -> Result<(), StepFailure> {
+    let mut applied = AppliedSettings::read(kube).await?;
+    change(&mut applied);
+    let write = |map: &mut ConfigMap| {
+        let text = json!(applied).to_string();
+        map.data
+            .get_or_insert_default()
+            .insert(APPLIED.1.to_owned(), text);
+        Ok(())
+    };
+    edit(kube, APPLIED.0, write).await
+}
+
+/// For a cluster that matches the inventory: what is deleted there later is removed from the cluster.
+pub(crate) async fn record_inventory(
+    site: &ClusterSite,
+    kube: &KubeClient,
+) -> Result<(), StepFailure> {
+    let spec = ClusterSpec::read(site)?;
+    let cluster = settings::read_config_map(kube, settings::CLUSTER_CONFIGURATION).await?;
+    if find_foreign_owner(site, &spec, &cluster.unwrap_or_default()).is_some() {
+        return Ok(());
+    }
+    let now = AppliedSettings {
+        documents: SettingDocuments::from_overrides(&spec),
+        manifests: read_manifests(spec.manifests())?
+            .iter()
+            .map(ManifestText::checksum)
+            .collect(),
+    };
+    record(kube, |applied| *applied = now).await
+}
+
+impl ConfigureContext {
+    /// Puts the new document into its ConfigMap, and returns the text that it had.
+    pub(super) fn set_document(
+        &self,
+        kind: DocumentKind,
+        map: &mut ConfigMap,
+    ) -> Result<String, StepFailure> {
+        let ((name, key), desired) = (kind.config_map(), self.drift.desired.get(kind));
+        let text = map
+            .data
+            .get_or_insert_default()
+            .entry(key.to_owned())
+            .or_default();
+        let live = settings::parse_document(text.as_bytes()).unwrap_or_default();
+        let is_own = live == *desired || kind == DocumentKind::Proxy && self.drift.is_proxy_begun;
+        if live != *self.drift.configured.get(kind) && !is_own {
+            return Err(changed_meanwhile(name));
+        }
+        Ok(std::mem::replace(
+            text,
+            settings::format_document(desired, false),
+        ))
+    }
+
+    pub(super) async fn record_document(&self, kind: DocumentKind) -> Result<(), StepFailure> {
+        let declared = SettingDocuments::from_overrides(&self.spec)
+            .get(kind)
+            .clone();
+        record(&self.kube, |applied| {
+            *applied.documents.get_mut(kind) = declared;
+        })
+        .await
+    }
+}
+
+pub(super) fn step(context: &Arc<ConfigureContext>, kind: DocumentKind) -> Option<SharedStep> {
+    let name = kind.config_map().0;
+    let step = StepDefinition::new(&format!("upload-{name}"), check, run)
+        .title(format!("Update the ConfigMap {name}"))
+        .sentence("write the new settings where an upgrade and a new node read them");
+    (context.drift.uploads.contains(&kind))
+        .then(|| step.bind_context(&Arc::new((Arc::clone(context), kind))))
+}
+
+async fn check((context, kind): &DocumentUpload) -> Result<StepCheck, StepFailure> {
+    let live = settings::read_config_map(&context.kube, kind.config_map()).await?;
+    let is_done = live.as_ref() == Some(context.drift.desired.get(*kind));
+    Ok(StepCheck::done_if(is_done, "it has the new settings"))
+}
+
+async fn run((context, kind): &DocumentUpload) -> Result<(), StepFailure> {
+    let write = |map: &mut ConfigMap| context.set_document(*kind, map).map(drop);
+    edit(&context.kube, kind.config_map().0, write).await?;
+    context.record_document(*kind).await
+}

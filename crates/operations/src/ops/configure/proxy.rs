@@ -1,0 +1,182 @@
+//! kube-proxy reads its ConfigMap when it starts, and has no readiness probe. So its pods are replaced here, one at a time, and not by
+//! the DaemonSet's rolling update, which would go through all nodes with a pod that crashes.
+
+use super::ConfigureContext;
+use super::config_maps::{self, NAMESPACE};
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure, WaitControl};
+use crate::facts::configuration::PREVIOUS_PROXY_CONFIGURATION as PREVIOUS;
+use crate::facts::configuration::documents::DocumentKind;
+use crate::facts::node;
+use crate::steps::probe_pod::PodProbe;
+use crate::wording::{count_of, describe_last_error};
+use http::Method;
+use kopsrun_cluster::kube::{ConfigMap, Pod, is_ready, node_of, pod_is_ready};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const KIND: DocumentKind = DocumentKind::Proxy;
+const SELECTOR: &str = "k8s-app=kube-proxy";
+const PAUSE: Duration = Duration::from_millis(500);
+/// A kube-proxy that has lived so long has accepted its settings and its machine.
+const STABLE: Duration = Duration::from_secs(3);
+const LONGEST_START: Duration = Duration::from_secs(120);
+
+pub(super) fn step(context: &Arc<ConfigureContext>) -> Option<SharedStep> {
+    let step = StepDefinition::once("configure-kube-proxy", run)
+        .title("Configure kube-proxy")
+        .sentence("update its ConfigMap and replace its pods one at a time; if one fails, all get the old settings back");
+    (context.drift.uploads.contains(&KIND)).then(|| step.bind_context(context))
+}
+
+fn path_of(pod: &Pod) -> String {
+    format!(
+        "/api/v1/namespaces/{NAMESPACE}/pods/{}",
+        pod.metadata.name.as_deref().unwrap_or_default()
+    )
+}
+
+async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
+    let (kube, (name, key)) = (&context.kube, KIND.config_map());
+    let (nodes, wait) = (kube.nodes().await?, context.cx.wait());
+    let pods = kube.pods_with(SELECTOR).await?;
+    // Those that don't work go first: the change may be their repair. A node that is down can't end its pod, and reads the ConfigMap at its next start.
+    let mut pods = Vec::from_iter(
+        pods.iter()
+            .filter(|pod| pod.metadata.namespace.as_deref() == Some(NAMESPACE)),
+    );
+    pods.sort_by_key(|pod| pod_is_ready(pod));
+    let is_up = |name: &&str| {
+        nodes
+            .iter()
+            .any(|one| node::name(one) == *name && is_ready(one))
+    };
+    let mut names = Vec::from_iter(pods.into_iter().filter_map(node_of).filter(is_up));
+    names.dedup();
+    let probe = PodProbe {
+        site: &context.cx.site,
+        kube,
+        wait,
+    };
+    let worked = probe.works_on_other_nodes().await;
+    let write = |map: &mut ConfigMap| {
+        let old = context.set_document(KIND, map)?;
+        let annotations = map.metadata.annotations.get_or_insert_default();
+        annotations.entry(PREVIOUS.to_owned()).or_insert(old);
+        Ok(())
+    };
+    config_maps::edit(kube, name, write).await?;
+    let finish = |map: &mut ConfigMap| {
+        map.metadata
+            .annotations
+            .get_or_insert_default()
+            .remove(PREVIOUS);
+        Ok(())
+    };
+    for (index, node) in names.iter().enumerate() {
+        let replace = async {
+            let watch = if index == 0 {
+                context.options.soak.max(STABLE)
+            } else {
+                STABLE
+            };
+            replace_pod(context, node, watch, wait).await?;
+            match node::host(&context.cx.site, &nodes, node).filter(|_| index == 0) {
+                Some(host) => probe.verify_node(&host, LONGEST_START, Some(worked)).await,
+                None => Ok(()),
+            }
+        };
+        let Err(why) = replace.await else { continue };
+        let put_back = |map: &mut ConfigMap| {
+            let old = map
+                .metadata
+                .annotations
+                .as_ref()
+                .and_then(|all| all.get(PREVIOUS));
+            map.data
+                .get_or_insert_default()
+                .extend(old.map(|old| (key.to_owned(), old.clone())));
+            Ok(())
+        };
+        let roll_back = async {
+            config_maps::edit(kube, name, put_back).await?;
+            // An earlier try may have come further.
+            for node in if context.drift.is_proxy_begun {
+                &names
+            } else {
+                &names[..=index]
+            } {
+                replace_pod(context, node, STABLE, wait.uninterruptible()).await?;
+            }
+            config_maps::edit(kube, name, finish).await
+        };
+        return Err(why.hint(match roll_back.await {
+            Ok(()) => "kube-proxy has its old settings back".to_owned(),
+            Err(second) => {
+                format!("kube-proxy doesn't work with its old settings either: {second}")
+            }
+        }));
+    }
+    context.record_document(KIND).await?;
+    config_maps::edit(kube, name, finish).await?;
+    Ok(format!(
+        "{} with the new settings",
+        count_of(names.len(), "pod")
+    ))
+}
+
+/// Returns when the node's new pod has run for `watch` without a restart.
+async fn replace_pod(
+    context: &ConfigureContext,
+    node: &str,
+    watch: Duration,
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    let kube = &context.kube;
+    let old = kube.pods_on(node, SELECTOR).await?;
+    for pod in &old {
+        match kube
+            .send(
+                "delete a pod of kube-proxy",
+                (Method::DELETE, &path_of(pod)),
+                &json!({}),
+            )
+            .await
+        {
+            Err(why) if why.code() != 404 => return Err(why.into()),
+            _ => {}
+        }
+    }
+    let (mut wait, mut since) = (wait.begin(&format!("kube-proxy on {node}")), None);
+    while since.is_none_or(|since: Instant| since.elapsed() < watch) {
+        if since.is_none() && wait.duration() > LONGEST_START {
+            return Err(StepFailure::new(format!(
+                "kube-proxy on {node} isn't ready after {} s",
+                LONGEST_START.as_secs()
+            )));
+        }
+        wait.pause(PAUSE, "").await?;
+        let pods = kube.pods_on(node, SELECTOR).await?;
+        let new = pods
+            .iter()
+            .find(|pod| old.iter().all(|one| one.metadata.uid != pod.metadata.uid));
+        since = since
+            .or(Some(Instant::now()))
+            .filter(|_| new.is_some_and(pod_is_ready));
+        let mut containers = new
+            .and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref())
+            .into_iter()
+            .flatten();
+        if let Some(pod) = new.filter(|_| containers.any(|one| one.restart_count > 0)) {
+            let log = kube
+                .text(&format!("{}/log?tailLines=1000", path_of(pod)))
+                .await;
+            let why = describe_last_error(&log.unwrap_or_default());
+            return Err(StepFailure::new(format!(
+                "kube-proxy on {node} ends after its start: {why}"
+            )));
+        }
+    }
+    Ok(())
+}

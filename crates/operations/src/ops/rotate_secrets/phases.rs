@@ -1,0 +1,135 @@
+//! Which files the API servers need, in which order, from whatever files they have. Pure.
+//!
+//! Nothing else records how far a rotation has come: a separate state can disagree with the files
+//! (<https://github.com/k3s-io/k3s/issues/13763>).
+
+use crate::engine::StepFailure;
+use crate::facts::encryption::{EncryptionFile, EncryptionKey};
+
+/// Each is complete on all API servers before the next begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RotationPhase {
+    /// All can read with the new key.
+    Add,
+    /// All write with it.
+    Promote,
+    /// All forget the old keys. Before it, every value is written again.
+    Remove,
+}
+
+impl RotationPhase {
+    pub(super) const ALL: [Self; 3] = [Self::Add, Self::Promote, Self::Remove];
+
+    /// A file that has come further stays as it is.
+    pub(super) fn advance(self, file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
+        file.map_keys(|keys| match self {
+            Self::Add if keys.contains(new) => {}
+            Self::Add => keys.insert(keys.len().min(1), new.clone()),
+            Self::Promote => keys.sort_by_key(|key| key != new),
+            // Plain text stays readable where it was, as for a set from before the encryption.
+            Self::Remove => keys.retain(|key| key == new || key.is_identity()),
+        })
+    }
+}
+
+fn finish(file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
+    (RotationPhase::ALL.iter()).fold(file.clone(), |file, phase| phase.advance(&file, new))
+}
+
+/// The newest of kopsrun's keys.
+fn find_newest<'a>(files: &[&'a EncryptionFile]) -> Option<&'a EncryptionKey> {
+    let keys = files.iter().flat_map(|file| file.keys());
+    keys.filter(|key| key.number().is_some())
+        .max_by_key(|key| (key.number(), &key.name))
+}
+
+/// The key of a rotation that is not finished. `is_marked`: etcd has the mark of one.
+pub(super) fn find_unfinished(files: &[&EncryptionFile], is_marked: bool) -> Option<EncryptionKey> {
+    let newest = find_newest(files)?;
+    (is_marked || files.iter().any(|file| finish(file, newest) != **file)).then(|| newest.clone())
+}
+
+pub(super) fn generate_key(files: &[&EncryptionFile]) -> EncryptionKey {
+    let last = find_newest(files).and_then(EncryptionKey::number);
+    EncryptionKey::generate(last.unwrap_or(0).saturating_add(1))
+}
+
+/// # Errors
+/// An API server couldn't read what another one writes, or they encrypt different resources.
+pub(super) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), StepFailure> {
+    for (host, file) in files {
+        for (other_host, other) in files {
+            let agrees = file.0.len() == other.0.len()
+                && file.0.iter().zip(&other.0).all(|(own, theirs)| {
+                    own.resources == theirs.resources
+                        && own
+                            .keys
+                            .first()
+                            .is_some_and(|key| theirs.keys.contains(key))
+                });
+            if !agrees {
+                return Err(StepFailure::new(format!("the API server on {other_host} can't read all that the one on {host} writes"))
+                    .hint("give all of them the same encryption configuration, with all keys, and restart them; see the keys: kopsrun secrets status"));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(files: &[EncryptionFile]) -> Result<(), StepFailure> {
+        check_agreement(&Vec::from_iter(files.iter().map(|file| ("node", file))))
+    }
+
+    /// The files after each step of a rotation that begins with these.
+    fn list_states(begin: &[EncryptionFile], key: &EncryptionKey) -> Vec<Vec<EncryptionFile>> {
+        let (mut files, mut states) = (begin.to_vec(), Vec::new());
+        for phase in RotationPhase::ALL {
+            for node in 0..files.len() {
+                files[node] = phase.advance(&files[node], key);
+                states.push(files.clone());
+            }
+        }
+        states
+    }
+
+    #[test]
+    fn rotation_that_is_killed_after_any_step_goes_on_with_the_same_key() {
+        let old = EncryptionFile::parse(b"resources: [{resources: [secrets], providers: [aescbc: {keys: [{name: a, secret: b}]}]}]");
+        let own = EncryptionFile::for_secrets(vec![
+            EncryptionKey::generate(1),
+            EncryptionKey::identity(),
+        ]);
+        for file in [EncryptionFile::without_key(), old.expect("a file"), own] {
+            assert!(find_unfinished(&[&file], false).is_none());
+            let key = generate_key(&[&file]);
+            let states = list_states(&[file.clone(), file.clone(), file], &key);
+            let end = states.last().expect("a state");
+            assert!(
+                end[0].0[0].keys[0] == key
+                    && end[0].keys().filter(|one| !one.is_identity()).count() == 1
+            );
+            for killed in &states {
+                assert!(find_unfinished(&Vec::from_iter(killed), true) == Some(key.clone()));
+                assert_eq!(
+                    find_unfinished(&Vec::from_iter(killed), false).is_none(),
+                    killed == end
+                );
+                let resumed = list_states(killed, &key);
+                assert!(
+                    resumed.iter().all(|files| check(files).is_ok()) && resumed.last() == Some(end)
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn api_servers_with_different_keys_are_refused() {
+        let [one, other] =
+            [1, 2].map(|number| EncryptionFile::for_secrets(vec![EncryptionKey::generate(number)]));
+        assert!(check(&[one, other]).is_err());
+    }
+}

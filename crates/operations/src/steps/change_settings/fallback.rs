@@ -1,0 +1,141 @@
+//! New files on a node that puts the old ones back by itself, unless the controller confirms them (`roles/node_settings`).
+//!
+//! OpenShift has such a fallback: <https://github.com/openshift/enhancements/pull/833>.
+
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::configuration::update::FileUpdate;
+use futures::future::join_all;
+use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_language::value::Value;
+use serde_json::json;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+pub(crate) const STEP_FILE: &str = "change-settings.yml";
+const DIR: &str = "/var/lib/kopsrun/change";
+/// The node looks each half minute.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_secs(1);
+const REVERTS_WITHIN: Duration = Duration::from_secs(120);
+
+/// A change of one node that is not confirmed yet.
+pub(super) struct PendingChange<'a> {
+    cx: &'a RunContext,
+    remote: &'a RemoteHost,
+    /// How many files it has.
+    count: AtomicUsize,
+}
+
+pub(super) async fn is_pending(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    Ok(remote.stat(&format!("{DIR}/run")).await?.is_some())
+}
+
+/// Returns when none of the hosts has a change of a killed run left. What they have before that says nothing.
+///
+/// # Errors
+/// A node keeps it: another run is at work there.
+pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Result<(), StepFailure> {
+    let each = hosts.iter().map(async |host| {
+        // Whoever needs an unreachable host says so.
+        let Ok(remote) = cx.site.host(host).await else {
+            return Ok(());
+        };
+        if cx.mode.plan_only || !is_pending(&remote).await.unwrap_or(false) {
+            return Ok(());
+        }
+        let look = async || {
+            Ok((!is_pending(&remote).await?)
+                .then_some(())
+                .ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new(format!("a change of the settings of {host} has not ended")).hint(
+                format!(
+                    "if no other kopsrun is at work, read on {host}: journalctl -u kopsrun-revert"
+                ),
+            )
+        };
+        let what = format!("{host} to put back the files of an interrupted change");
+        cx.wait()
+            .until(&what, (PAUSE, REVERTS_WITHIN), look, late)
+            .await?;
+        if groups::control_plane_hosts(&cx.site).contains(host) {
+            let _maybe_broken_before =
+                super::verify::wait_for_control_plane(cx, &remote, REVERTS_WITHIN).await;
+        }
+        Ok(())
+    });
+    join_all(Vec::from_iter(each)).await.into_iter().collect()
+}
+
+impl<'a> PendingChange<'a> {
+    pub(super) async fn begin(
+        cx: &'a RunContext,
+        remote: &'a RemoteHost,
+    ) -> Result<Self, StepFailure> {
+        let change = Self {
+            cx,
+            remote,
+            count: AtomicUsize::new(0),
+        };
+        change.run_tag("begin", IndexMap::new()).await?;
+        Ok(change)
+    }
+
+    async fn run_tag(
+        &self,
+        tag: &str,
+        mut variables: IndexMap<String, Value>,
+    ) -> Result<(), StepFailure> {
+        variables.extend(vars([("settings_run", json!(self.cx.run.id()))]));
+        self.cx
+            .step_file(STEP_FILE)
+            .run(&self.remote.name, tag, variables)
+            .await
+    }
+
+    pub(super) async fn keep_alive(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(HEARTBEAT).await;
+            let _tried_again = self.remote.query(&["touch", &format!("{DIR}/alive")]).await;
+        }
+    }
+
+    /// `units` are restarted, without their `state_files`.
+    pub(super) async fn install(
+        &self,
+        files: &[FileUpdate],
+        units: &[&str],
+        state_files: &[String],
+    ) -> Result<(), StepFailure> {
+        let mut lines = Vec::new();
+        for file in files {
+            let number = format!("{:04}", self.count.fetch_add(1, Ordering::Relaxed));
+            if let Some(content) = &file.after {
+                let [mode, owner, group] = &file.rights;
+                let staged = format!("{DIR}/{number}.new");
+                self.remote
+                    .write(&staged, content.expose(), [mode, owner, group], false)
+                    .await?;
+            }
+            lines.push(format!("{number} {}", file.path));
+        }
+        let variables = vars([
+            ("settings_files", json!(lines.join("\n"))),
+            ("settings_units", json!(units)),
+            ("settings_state_files", json!(state_files)),
+        ]);
+        self.run_tag("install", variables).await
+    }
+
+    pub(super) async fn commit(&self) -> Result<(), StepFailure> {
+        self.run_tag("commit", IndexMap::new()).await
+    }
+
+    pub(super) async fn revert(&self) -> Result<(), StepFailure> {
+        self.run_tag("revert", IndexMap::new()).await
+    }
+}

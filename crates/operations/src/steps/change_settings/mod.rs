@@ -1,0 +1,464 @@
+//! Gives the components of one node new files, and keeps them only if all work. It is a change for [`rolling`](super::rolling).
+
+mod fallback;
+mod verify;
+
+pub(crate) use fallback::{STEP_FILE, wait_for_reverts};
+
+use crate::engine::host_files;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::configuration::installed::{add_stamp, has_stamp, settings_path};
+use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
+use crate::facts::configuration::{pod, rules};
+use crate::facts::machine::{read_machine, refuse_obstacles};
+use crate::facts::{api_requests, control_plane, node, settings};
+use crate::steps::readiness::{self, ReadinessConditions};
+use crate::steps::rolling::{
+    ChangeResult, NodeChange, RollingContext, RollingOptions, RollingTarget,
+};
+use crate::steps::{serving_certificate, supervise};
+use fallback::PendingChange;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::layout::KUBEADM_KUBELET_CONFIG;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, ComponentSupervisor};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_journal::EventSink;
+use kopsrun_safe_types::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use verify::{ChangedNode, ComponentWatch};
+
+/// kubeadm's startup probes give up after four minutes.
+const LONGEST_START: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct SettingsChange {
+    /// By host.
+    updates: BTreeMap<String, Vec<ComponentUpdate>>,
+    soak: Duration,
+    rolled_back: Mutex<BTreeSet<String>>,
+    /// A test pod has worked under a kubelet with the new settings.
+    has_canary: AtomicBool,
+}
+
+/// The context of one pass over the nodes. `suffix` ends the ids of its steps.
+pub(crate) fn prepare_rollout(
+    (cx, kube): (&RunContext, &KubeClient),
+    (command, suffix): (&'static str, &str),
+    options: &RollingOptions,
+    updates: BTreeMap<String, Vec<ComponentUpdate>>,
+) -> Arc<RollingContext> {
+    let change = SettingsChange {
+        updates,
+        soak: options.soak,
+        rolled_back: Mutex::default(),
+        has_canary: AtomicBool::new(false),
+    };
+    Arc::new(RollingContext {
+        command,
+        step_suffix: suffix.to_owned(),
+        cx: cx.clone(),
+        kube: kube.clone(),
+        // A node is watched while it can still fall back.
+        options: RollingOptions {
+            soak: Duration::ZERO,
+            ..options.clone()
+        },
+        change: Arc::new(change),
+        progress: Arc::default(),
+    })
+}
+
+/// # Errors
+/// A restart would not reach the component, or would not give it these files.
+pub(crate) async fn check_components(
+    remote: &RemoteHost,
+    updates: &[ComponentUpdate],
+) -> Result<(), StepFailure> {
+    let (host, machine) = (&remote.name, read_machine(remote).await?);
+    let restarted = || updates.iter().filter(|one| one.restarts);
+    refuse_obstacles(
+        host,
+        machine.obstacles(&Vec::from_iter(restarted().map(|one| one.kind))),
+    )?;
+    for update in restarted() {
+        let program = update.kind.program();
+        let state = machine.component(update.kind);
+        let state = state.ok_or_else(|| StepFailure::new(format!("{host} has no {program}")))?;
+        if update.kind == ComponentKind::Etcd {
+            check_etcd_flags(remote, state, update).await?;
+        }
+        if update.kind == ComponentKind::Kubelet
+            && state.config.flag("config") != Some(KUBEADM_KUBELET_CONFIG)
+        {
+            return Err(StepFailure::new(format!(
+                "{host}: the kubelet doesn't read {KUBEADM_KUBELET_CONFIG}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// etcd is in no trial start, but it parses its flags before it prints its version.
+async fn check_etcd_flags(
+    remote: &RemoteHost,
+    state: &ComponentState,
+    update: &ComponentUpdate,
+) -> Result<(), StepFailure> {
+    let Some(program) = state.program_on_host() else {
+        return Ok(());
+    };
+    let flags = update
+        .changes
+        .iter()
+        .filter_map(|one| Some(format!("--{}={}", one.flag()?, one.setting.to[0].as_str()?)));
+    let words =
+        Vec::from_iter([program].into_iter().chain(flags).map(|word| quote(&word))).join(" ");
+    let answer = remote
+        .script(&format!("{words} --version 2>&1 | head -n 1"))
+        .await?;
+    if answer.starts_with("invalid ") || answer.starts_with("flag provided") {
+        return Err(StepFailure::new(format!(
+            "{}: etcd would not start: {}",
+            remote.name,
+            answer.trim()
+        )));
+    }
+    Ok(())
+}
+
+async fn has_content(
+    remote: &RemoteHost,
+    path: &str,
+    content: Option<&Secret<Vec<u8>>>,
+) -> Result<bool, StepFailure> {
+    let now = remote.read(path).await;
+    let now = now.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+    Ok(now.as_ref().map(Secret::expose) == content.map(Secret::expose))
+}
+
+/// The manifest with a new revision, which makes the kubelet restart the pod.
+async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, StepFailure> {
+    let files = host_files::files(remote, &[path]).await?;
+    let before = files.get(path).map_or(&[][..], |file| file.bytes.expose());
+    let pod = settings::require_document(before, &format!("{}: {path}", remote.name))?;
+    let mut text = settings::format_document(&pod::with_new_revision(pod, before), false);
+    if has_stamp(before) {
+        text = add_stamp(&text);
+    }
+    Ok(FileUpdate::new(
+        path,
+        files.get(path),
+        Some(text.as_bytes()),
+    ))
+}
+
+/// A controller manager and a scheduler end while their API server is away, and the kubelet waits twice as long each time, up to five
+/// minutes. A new pod starts at once.
+async fn end_backoff(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
+    let (machine, mut files) = (read_machine(remote).await?, Vec::new());
+    for state in control_plane::list_stopped(&machine) {
+        if let ComponentSupervisor::StaticPod(path) = &state.supervisor {
+            files.push(touch_manifest(remote, path).await?);
+        }
+    }
+    if files.is_empty() {
+        return Ok(());
+    }
+    let pending = PendingChange::begin(cx, remote).await?;
+    pending.install(&files, &[], &[]).await?;
+    pending.commit().await
+}
+
+fn list_state_files(update: &ComponentUpdate, state: &ComponentState) -> Vec<String> {
+    let resets = update.kind == ComponentKind::Kubelet
+        && update.changes.iter().any(rules::resets_resource_managers);
+    let dir = state.config.flag("root-dir").unwrap_or("/var/lib/kubelet");
+    let names = ["cpu_manager_state", "memory_manager_state"].into_iter();
+    names
+        .filter(|_| resets)
+        .map(|name| format!("{dir}/{name}"))
+        .collect()
+}
+
+impl SettingsChange {
+    fn updates_of(&self, host: &str) -> &[ComponentUpdate] {
+        self.updates.get(host).map_or(&[], Vec::as_slice)
+    }
+
+    async fn change_node(
+        &self,
+        rollout: &RollingContext,
+        target: &RollingTarget,
+    ) -> Result<(), StepFailure> {
+        let (cx, host) = (&rollout.cx, &target.host);
+        let note_rolled_back = || {
+            self.rolled_back
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(host.clone());
+        };
+        let remote = cx.site.host(host).await?;
+        let node = ChangedNode {
+            cx,
+            kube: &rollout.kube,
+            remote: &remote,
+            name: &target.name,
+        };
+        let prepare = async {
+            let watches = self.begin_watches(node).await?;
+            Ok((watches, PendingChange::begin(cx, &remote).await?))
+        };
+        let (watches, pending) = prepare
+            .await
+            .inspect_err(|_: &StepFailure| note_rolled_back())?;
+        let result = tokio::select! {
+            result = Box::pin(self.install_and_verify(rollout, node, &pending, &watches)) => result,
+            never = pending.keep_alive() => match never {},
+        };
+        let has_restarted_api = || {
+            watches.iter().any(|(watch, _)| {
+                watch.has_new_files.load(Ordering::Relaxed)
+                    && [ComponentKind::Etcd, ComponentKind::ApiServer].contains(&watch.before.kind)
+            })
+        };
+        let Err(why) = result else {
+            return if has_restarted_api() {
+                end_backoff(cx, &remote).await
+            } else {
+                Ok(())
+            };
+        };
+        let mut failed = Vec::new();
+        for (watch, _) in watches
+            .iter()
+            .filter(|(watch, _)| watch.has_new_files.load(Ordering::Relaxed))
+        {
+            failed.extend(watch.find_new_process().await);
+        }
+        if let Err(second) = pending.revert().await {
+            return Err(why.hint(format!("{host} puts its old files back by itself within a minute; kopsrun couldn't: {second}")));
+        }
+        for (watch, _) in watches.iter().filter(|(_, worked)| *worked) {
+            let late = |second| {
+                why.clone().hint(format!(
+                    "{} has its old files back, but doesn't work yet: {second}",
+                    watch.describe()
+                ))
+            };
+            let what = format!("{}, with its old settings", watch.describe());
+            let look = async || {
+                Ok(match watch.probe().await {
+                    Ok(pid) if failed.contains(&pid) => Err("it has not restarted yet".to_owned()),
+                    other => other,
+                })
+            };
+            cx.wait()
+                .uninterruptible()
+                .until(&what, (PAUSE, LONGEST_START), look, late)
+                .await?;
+        }
+        note_rolled_back();
+        if has_restarted_api() && end_backoff(cx, &remote).await.is_ok() {
+            let wait = cx.wait().uninterruptible();
+            let _seen_by_the_driver =
+                supervise::wait_until_stable(&cx.site, host, PAUSE * 60, wait).await;
+            // The kubelet may have ended an API server that had no etcd.
+            let _seen_by_the_driver =
+                node::api::wait_for_apiserver(&cx.site, host, PAUSE * 60, wait).await;
+        }
+        Err(why.hint(format!("{host} has its old settings back")))
+    }
+
+    /// Each with whether it works now.
+    async fn begin_watches<'a>(
+        &self,
+        node: ChangedNode<'a>,
+    ) -> Result<Vec<(ComponentWatch<'a>, bool)>, StepFailure> {
+        let (host, machine) = (&node.remote.name, read_machine(node.remote).await?);
+        let mut watches = Vec::new();
+        for update in self.updates_of(host) {
+            for file in &update.files {
+                if !has_content(node.remote, &file.path, file.before.as_ref()).await? {
+                    return Err(StepFailure::new(format!(
+                        "{host}: {} has changed since the plan was made",
+                        file.path
+                    )));
+                }
+            }
+            if let Some(state) = machine.component(update.kind).filter(|_| update.restarts) {
+                let watch = ComponentWatch::begin(node, state.clone()).await?;
+                let works = watch.probe().await.is_ok();
+                watches.push((watch, works));
+            }
+        }
+        Ok(watches)
+    }
+
+    /// One component after the other: a controller manager ends when its API server restarts, which says nothing about its own settings.
+    async fn install_and_verify(
+        &self,
+        rollout: &RollingContext,
+        node: ChangedNode<'_>,
+        pending: &PendingChange<'_>,
+        watches: &[(ComponentWatch<'_>, bool)],
+    ) -> Result<(), StepFailure> {
+        let limit = rollout.options.ready_timeout.0.min(LONGEST_START);
+        let (mut started, mut written) = (Vec::new(), BTreeSet::new());
+        for update in self.updates_of(&node.remote.name) {
+            let mut files = update.files.clone();
+            // Two components may read one file.
+            files.retain(|file| written.insert(file.path.clone()));
+            let Some((watch, _)) = watches
+                .iter()
+                .find(|(watch, _)| watch.before.kind == update.kind)
+            else {
+                pending.install(&files, &[], &[]).await?;
+                continue;
+            };
+            if let ComponentSupervisor::StaticPod(path) = &watch.before.supervisor
+                && files
+                    .iter()
+                    .all(|file| file.path != settings_path(update.kind))
+            {
+                files.push(touch_manifest(node.remote, path).await?);
+            }
+            watch.has_new_files.store(true, Ordering::Relaxed);
+            let unit = watch.before.supervisor.unit();
+            pending
+                .install(
+                    &files,
+                    unit.as_slice(),
+                    &list_state_files(update, &watch.before),
+                )
+                .await?;
+            if update.kind == ComponentKind::Kubelet {
+                self.verify_kubelet(rollout, node, update, watch, limit)
+                    .await?;
+            }
+            started.push((watch, watch.wait_until_working(limit).await?));
+        }
+        if !started.is_empty() {
+            let what = format!("the soak time of {} to end", node.remote.name);
+            node.cx.wait().begin(&what).pause(self.soak, "").await?;
+        }
+        for (watch, pid) in started {
+            if watch.wait_until_working(limit).await? != pid {
+                return Err(watch.fail("has restarted within the soak time"));
+            }
+        }
+        pending.commit().await
+    }
+
+    async fn verify_kubelet(
+        &self,
+        rollout: &RollingContext,
+        node: ChangedNode<'_>,
+        update: &ComponentUpdate,
+        watch: &ComponentWatch<'_>,
+        limit: Duration,
+    ) -> Result<(), StepFailure> {
+        let ChangedNode {
+            cx,
+            kube,
+            remote,
+            name,
+        } = node;
+        // The old kubelet has ended, so the next heartbeat is the new one's.
+        let wanted = ReadinessConditions {
+            heartbeat: kube.heartbeat(name).await?,
+            ..ReadinessConditions::default()
+        };
+        tokio::select! {
+            ready = readiness::wait(kube, name, &wanted, limit, cx.wait()) => ready?,
+            crash = watch.wait_for_crash() => return Err(crash),
+        }
+        if update
+            .changes
+            .iter()
+            .any(|one| one.setting.name() == "serverTLSBootstrap" && one.setting.to == true)
+        {
+            let address =
+                node::address(&cx.site, &remote.name).unwrap_or_else(|| "127.0.0.1".to_owned());
+            serving_certificate::approve(cx, kube, remote, (name, &address))
+                .await
+                .map_err(|why| watch.fail(&format!("has no serving certificate: {why}")))?;
+        }
+        match verify::find_overridden(kube, name, &update.changes).await {
+            Some(settings) if settings.is_empty() => {}
+            Some(settings) => {
+                return Err(watch
+                    .fail(&format!("still has {}", settings.join(", ")))
+                    .hint("a flag or a drop-in file wins over its configuration file; look at: systemctl cat kubelet"));
+            }
+            None if watch.was_reachable => {
+                let look = async || Ok(api_requests::reach_kubelet(kube, name).await);
+                cx.wait()
+                    .until(
+                        &watch.describe(),
+                        (PAUSE, PAUSE * 10),
+                        look,
+                        StepFailure::new,
+                    )
+                    .await?;
+            }
+            None => cx.warn(
+                Some(&remote.name),
+                "the API server can't ask the kubelet which settings it has".to_owned(),
+            ),
+        }
+        if !self.has_canary.swap(true, Ordering::Relaxed) {
+            rollout.verify_pods(&remote.name, limit).await?;
+        }
+        Ok(())
+    }
+}
+
+impl NodeChange for SettingsChange {
+    fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn is_applied<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool> {
+        Box::pin(async {
+            let remote = rollout.cx.site.host(&target.host).await?;
+            for file in self
+                .updates_of(&target.host)
+                .iter()
+                .flat_map(|one| &one.files)
+            {
+                if !has_content(&remote, &file.path, file.after.as_ref()).await? {
+                    return Ok(false);
+                }
+            }
+            Ok(!fallback::is_pending(&remote).await?)
+        })
+    }
+
+    fn apply<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(self.change_node(rollout, target))
+    }
+
+    fn list_restarts(&self, host: &str) -> Option<Vec<ComponentKind>> {
+        let restarted = self.updates_of(host).iter().filter(|one| one.restarts);
+        Some(restarted.map(|one| one.kind).collect())
+    }
+
+    fn has_rolled_back(&self, host: &str) -> bool {
+        self.rolled_back
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .contains(host)
+    }
+}

@@ -1,0 +1,342 @@
+//! Whether a component works with its new settings, and why not.
+
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::api_requests::{self, ClientCredentials};
+use crate::facts::configuration::changes::SettingChange;
+use crate::facts::configuration::pod::{self, HttpProbe};
+use crate::facts::etcd::status;
+use crate::facts::machine::read_machine;
+use crate::facts::node::api;
+use crate::facts::settings;
+use crate::steps::members;
+use crate::steps::readiness::{self, ReadinessConditions};
+use crate::wording::describe_last_error;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState};
+use kopsrun_cluster::pki::port_certificate;
+use kopsrun_cluster::{ObservedMember, RemoteHost, quote};
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// A pod whose container has been started so often is not going to stay up. Once may be a port that the old process still had.
+const MOST_STARTS: usize = 3;
+
+/// The host whose components are watched.
+#[derive(Clone, Copy)]
+pub(super) struct ChangedNode<'a> {
+    pub(super) cx: &'a RunContext,
+    pub(super) kube: &'a KubeClient,
+    pub(super) remote: &'a RemoteHost,
+    /// The name of its node.
+    pub(super) name: &'a str,
+}
+
+/// One component, as it was before its restart.
+pub(super) struct ComponentWatch<'a> {
+    node: ChangedNode<'a>,
+    pub(super) before: ComponentState,
+    pub(super) has_new_files: AtomicBool,
+    logs: BTreeSet<String>,
+    /// An API server reached the node's kubelet.
+    pub(super) was_reachable: bool,
+    /// For an API server: credentials, and whether pods were admitted.
+    clients: Option<(ClientCredentials, bool)>,
+}
+
+/// The logs of a static pod's containers, the newest first.
+async fn list_logs(remote: &RemoteHost, kind: ComponentKind) -> Result<Vec<String>, StepFailure> {
+    let script = format!(
+        "ls -t /var/log/pods/kube-system_{0}-*/{0}/*.log 2>/dev/null; :",
+        kind.program()
+    );
+    Ok(remote
+        .script(&script)
+        .await?
+        .lines()
+        .map(str::to_owned)
+        .collect())
+}
+
+/// Returns its process id if the component runs with the settings of its files, and otherwise why not.
+async fn find_process(
+    remote: &RemoteHost,
+    kind: ComponentKind,
+) -> Result<(u32, ComponentState), String> {
+    let machine = read_machine(remote).await.map_err(|why| why.message)?;
+    let state = machine.component(kind);
+    let running = state.and_then(|one| Some((one.process.as_ref()?.pid, one)));
+    let (pid, state) = running.ok_or("it is not running")?;
+    if state.is_pod() && state.current_config().flags != state.config.flags {
+        return Err("it still runs with other flags".to_owned());
+    }
+    Ok((pid, state.clone()))
+}
+
+/// After the node has put its files back.
+pub(super) async fn wait_for_control_plane(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    limit: Duration,
+) -> Result<(), StepFailure> {
+    let probe = async || {
+        find_process(remote, ComponentKind::ApiServer).await?;
+        api::readiness(&cx.site, &remote.name).await
+    };
+    let what = format!("the API server on {}", remote.name);
+    cx.wait()
+        .until(
+            &what,
+            (PAUSE, limit),
+            async || Ok(probe().await),
+            StepFailure::new,
+        )
+        .await
+}
+
+impl<'a> ComponentWatch<'a> {
+    pub(super) async fn begin(
+        node: ChangedNode<'a>,
+        before: ComponentState,
+    ) -> Result<Self, StepFailure> {
+        let was_reachable = api_requests::reach_kubelet(node.kube, node.name)
+            .await
+            .is_ok();
+        let mut watch = Self {
+            node,
+            before,
+            has_new_files: AtomicBool::new(false),
+            logs: BTreeSet::new(),
+            was_reachable,
+            clients: None,
+        };
+        if watch.before.kind == ComponentKind::ApiServer {
+            let credentials =
+                ClientCredentials::read(node.kube, node.remote, Some(node.name)).await?;
+            watch.clients = Some((
+                credentials,
+                api_requests::admit_pod(node.kube).await.is_ok(),
+            ));
+        }
+        if watch.before.is_pod() {
+            watch
+                .logs
+                .extend(list_logs(node.remote, watch.before.kind).await?);
+        }
+        Ok(watch)
+    }
+
+    /// Returns the id of its process if it works, and otherwise why not.
+    pub(super) async fn probe(&self) -> Result<u32, String> {
+        let ChangedNode {
+            cx,
+            kube,
+            remote,
+            name,
+        } = self.node;
+        let (pid, state) = find_process(remote, self.before.kind).await?;
+        let mut kube = kube.clone();
+        match state.kind {
+            ComponentKind::ApiServer => {
+                kube = api::plane(&cx.site, &remote.name)
+                    .await
+                    .map_err(|_| "it doesn't answer")?;
+                api::readiness_of(&kube).await?;
+            }
+            ComponentKind::Etcd => {
+                let view = status::etcd(&cx.site)
+                    .await
+                    .map_err(|why| why.message)?
+                    .view;
+                if !members::of_host(&cx.site, &view, &remote.name)
+                    .is_some_and(ObservedMember::healthy)
+                {
+                    return Err("its member is not healthy".to_owned());
+                }
+            }
+            ComponentKind::Kubelet => {
+                let unmet =
+                    readiness::unmet_condition(&kube, name, &ReadinessConditions::default()).await;
+                unmet.map_err(|why| why.message)?.map_or(Ok(()), Err)?;
+            }
+            _ => {}
+        }
+        if state.is_pod() {
+            repeat_probes(remote, &state).await?;
+        }
+        if let Some((credentials, admits)) = &self.clients {
+            credentials.try_requests(&kube).await?;
+            if *admits {
+                api_requests::admit_pod(&kube).await?;
+            }
+            if self.was_reachable {
+                api_requests::reach_kubelet(&kube, name).await?;
+            }
+        }
+        Ok(pid)
+    }
+
+    /// The id of a process that has the new settings, if there is one.
+    pub(super) async fn find_new_process(&self) -> Option<u32> {
+        let (pid, _) = find_process(self.node.remote, self.before.kind)
+            .await
+            .ok()?;
+        Some(pid).filter(|pid| {
+            self.before
+                .process
+                .as_ref()
+                .is_none_or(|old| old.pid != *pid)
+        })
+    }
+
+    /// Returns the id of its new process when that works.
+    ///
+    /// # Errors
+    /// It crashes, or doesn't work within the limit.
+    pub(super) async fn wait_until_working(&self, limit: Duration) -> Result<u32, StepFailure> {
+        let old = self.before.process.as_ref().map(|process| process.pid);
+        let look = async || {
+            self.require_no_crash().await?;
+            let pid = self.probe().await;
+            Ok(pid.and_then(|pid| {
+                (Some(pid) != old)
+                    .then_some(pid)
+                    .ok_or("the old process still runs".to_owned())
+            }))
+        };
+        let late = |why| self.fail(&format!("doesn't work after {} s: {why}", limit.as_secs()));
+        self.node
+            .cx
+            .wait()
+            .until(&self.describe(), (PAUSE, limit), look, late)
+            .await
+    }
+
+    pub(super) async fn wait_for_crash(&self) -> StepFailure {
+        loop {
+            if let Err(why) = self.require_no_crash().await {
+                return why;
+            }
+            tokio::time::sleep(PAUSE * 2).await;
+        }
+    }
+
+    async fn require_no_crash(&self) -> Result<(), StepFailure> {
+        match self.read_crash().await? {
+            Some(log) => Err(self.fail(&format!(
+                "ends after each start: {}",
+                describe_last_error(&log)
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!(
+            "{} on {}",
+            self.before.kind.program(),
+            self.node.remote.name
+        )
+    }
+
+    pub(super) fn fail(&self, why: &str) -> StepFailure {
+        StepFailure::new(format!("with the new settings, {} {why}", self.describe()))
+    }
+
+    /// The end of its log, if it has crashed.
+    async fn read_crash(&self) -> Result<Option<String>, StepFailure> {
+        let remote = self.node.remote;
+        if let Some(unit) = self.before.supervisor.unit() {
+            // A restart by hand sets the counter back.
+            let script = format!(
+                "systemctl show -p NRestarts -p ActiveState {0} | grep -qE 'NRestarts=[1-9]|=failed' || exit 0; journalctl -u {0} -n 400 -o cat -q; echo .",
+                quote(unit)
+            );
+            return Ok(Some(remote.script(&script).await?).filter(|log| !log.is_empty()));
+        }
+        let mut logs = list_logs(remote, self.before.kind).await?;
+        logs.retain(|path| !self.logs.contains(path));
+        // A kubelet numbers the starts, and keeps only the last two logs.
+        let number = |path: &String| {
+            path.rsplit('/')
+                .next()?
+                .strip_suffix(".log")?
+                .parse::<usize>()
+                .ok()
+        };
+        let first = self.logs.iter().filter(|old| {
+            logs.iter().any(|new| {
+                old.rsplit_once('/').map(|parts| parts.0)
+                    == new.rsplit_once('/').map(|parts| parts.0)
+            })
+        });
+        let first = first.filter_map(number).max().map_or(0, |last| last + 1);
+        if logs
+            .iter()
+            .filter_map(number)
+            .max()
+            .is_none_or(|last| last + 1 < first + MOST_STARTS)
+        {
+            return Ok(None);
+        }
+        // The newest one may have no word yet. Each line begins with the time and the stream.
+        let paths = Vec::from_iter(logs.iter().take(2).rev().map(|path| quote(path))).join(" ");
+        Ok(Some(
+            remote
+                .script(&format!("tail -qn 1000 -- {paths} | cut -d' ' -f4-"))
+                .await?,
+        ))
+    }
+}
+
+/// Asks as the kubelet does, which kills a pod minutes after its probes have begun to fail: with `--anonymous-auth=false`, for example.
+/// The mirror pod would say the same, but more than a minute late where the kubelet has just lost its API server.
+async fn repeat_probes(remote: &RemoteHost, state: &ComponentState) -> Result<(), String> {
+    let manifest = state
+        .files
+        .first()
+        .and_then(|(_, text)| settings::parse_document(text.as_bytes()));
+    for probe in pod::list_probes(&manifest.unwrap_or_default()) {
+        let HttpProbe {
+            host, port, path, ..
+        } = &probe;
+        let why = match probe.has_tls {
+            true => match port_certificate::status(remote, host, *port, path).await {
+                Some(200..400) => continue,
+                Some(status) => format!("returns {status}"),
+                None => "gets no answer".to_owned(),
+            },
+            false if remote.connect_port(host, *port).await.is_ok() => continue,
+            false => "gets no answer".to_owned(),
+        };
+        return Err(format!("the kubelet's probe of {host}:{port}{path} {why}"));
+    }
+    Ok(())
+}
+
+/// A flag or a drop-in of the kubelet wins over its file. None: the kubelet can't be asked.
+pub(super) async fn find_overridden(
+    kube: &KubeClient,
+    node: &str,
+    changes: &[SettingChange],
+) -> Option<Vec<String>> {
+    let live = kube
+        .object(&format!("/api/v1/nodes/{node}/proxy/configz"))
+        .await
+        .ok()??;
+    let live = settings::list_settings(&live["kubeletconfig"]);
+    let settings = changes.iter().map(|change| &change.setting);
+    // What is not set gets a default, and the kubelet shows lists and masked values in its own way.
+    let set = settings
+        .filter(|one| !one.to.is_array() && !settings::is_same(&one.name(), &one.to, &Json::Null));
+    let differing = set.filter_map(|one| {
+        let now = live
+            .get(&one.path)
+            .filter(|now| !settings::is_same(&one.name(), now, &one.to))?;
+        Some(format!("{}: {now}", one.name()))
+    });
+    Some(differing.collect())
+}

@@ -1,0 +1,86 @@
+//! What kubeadm reads beside its documents: patches, the files that flags name, and the key that encrypts Secrets.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
+use crate::facts::configuration::declared::DeclaredNodeFiles;
+use crate::facts::configuration::kubeadm;
+use crate::facts::encryption::{EncryptionFile, EncryptionKey, OWN_FILE};
+use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all};
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::layout::KUBEADM_PATCHES;
+use kopsrun_safe_types::secret::Secret;
+use serde_json::Value as Json;
+use std::sync::Arc;
+
+pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
+    StepDefinition::once("write-settings", run)
+        .title("Check the settings and write their files")
+        .sentence("let kubeadm validate the settings; write patches, files that flags name, and any new key for Secrets")
+        .bind_context(creation)
+}
+
+/// An earlier try may have made it, and Secrets may have been written with it.
+async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, StepFailure> {
+    let first = &creation.init_node().remote;
+    let found = first.read(OWN_FILE).await;
+    if let Some(keys) = found.map_err(|error| StepFailure::from_host_io(&first.name, error))? {
+        return Ok(keys);
+    }
+    let keys =
+        EncryptionFile::for_secrets(vec![EncryptionKey::generate(1), EncryptionKey::identity()]);
+    let keys = Secret::new(keys.to_bytes());
+    write_file(creation.init_node(), OWN_FILE, keys.expose()).await?;
+    Ok(keys)
+}
+
+async fn write_file(node: &PlannedNode, path: &str, content: &[u8]) -> Result<(), StepFailure> {
+    let directory = path
+        .rsplit_once('/')
+        .map(|parts| parts.0)
+        .filter(|dir| !dir.is_empty());
+    node.remote
+        .make_directories(directory.as_slice(), "755")
+        .await?;
+    node.remote
+        .write(path, content, ["0600", "0", "0"], false)
+        .await?;
+    Ok(())
+}
+
+async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
+    let documents = &creation.documents;
+    // kubeadm init only warns of an unknown key. What a backup set has recorded has worked.
+    if !creation.has_seed() {
+        let others = [&documents.kubelet, &documents.proxy];
+        kubeadm::validate(
+            &creation.init_node().remote,
+            (&documents.cluster, &Json::Null),
+            &others,
+        )
+        .await?;
+    }
+    let keys = &if documents.has_new_key {
+        Some(find_keys(creation).await?)
+    } else {
+        None
+    };
+    let each = creation.nodes.iter().map(async |node| {
+        if node.read_state().await?.has_joined() {
+            return Ok(());
+        }
+        let DeclaredNodeFiles { patches, files } = &node.files;
+        node.remote.remove(KUBEADM_PATCHES).await?;
+        for (path, text) in patches {
+            write_file(node, path, text.as_bytes()).await?;
+        }
+        for file in files {
+            write_file(node, &file.path, file.content.expose()).await?;
+        }
+        match keys.as_ref().filter(|_| node.registration.is_plane) {
+            Some(keys) => write_file(node, OWN_FILE, keys.expose()).await,
+            None => Ok(()),
+        }
+    });
+    finish_all(each).await?;
+    Ok("written".to_owned())
+}

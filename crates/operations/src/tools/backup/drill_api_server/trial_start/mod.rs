@@ -1,0 +1,463 @@
+//! The trial start: the API server, controller manager and scheduler as they will be, on a copy of the cluster's data.
+//!
+//! They run on a control-plane node, with its flags and files, in a network namespace that has only loopback. The live etcd is never
+//! used: an API server writes to it when it starts.
+
+mod command;
+mod objects;
+mod programs;
+
+use super::etcd_directory::EtcdDirectory;
+use super::{ApiDrillError, launch};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, WaitControl, groups};
+use crate::facts::api_requests::ClientCredentials;
+use crate::facts::api_resources::list_resources;
+use crate::facts::configuration::pod::{list_probes, read_config};
+use crate::facts::configuration::update::FileUpdate;
+use crate::facts::encryption::NodeEncryption;
+use crate::facts::machine::read_machine;
+use crate::facts::node::{self, api};
+use crate::tools::backup::{drill_host, snapshot};
+use crate::wording::{count_of, describe_last_error};
+use futures::future::BoxFuture;
+use kopsrun_backup::{BackupSet, UnpackDirectory};
+use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::kube::{KubeClient, KubeIdentity};
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
+use kopsrun_connection::HostTunnel;
+use kopsrun_safe_types::secret::Secret;
+use programs::TrialProgram;
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// For the plan and the result.
+pub const NOT_SHOWN: &str = "a trial start can't show webhooks, aggregated APIs, identity providers, kubelets, or network and storage drivers";
+const PAUSE: Duration = Duration::from_millis(300);
+/// Until the API server is ready, plus a second for each megabyte of the snapshot.
+const START: Duration = Duration::from_secs(180);
+/// A controller manager starts its controllers after it has begun to serve.
+const STAYS_UP: Duration = Duration::from_secs(5);
+/// It takes a moment to load the rules of RBAC.
+const SETTLE: Duration = Duration::from_secs(5);
+
+/// What differs from the control plane that runs.
+#[derive(Default)]
+pub(crate) struct TrialChange {
+    pub(crate) version: Option<ReleaseVersion>,
+    /// Components without one keep their settings.
+    pub(crate) manifests: BTreeMap<ComponentKind, Json>,
+    pub(crate) files: Vec<FileUpdate>,
+}
+
+struct TrialComponent {
+    kind: ComponentKind,
+    config: ComponentConfig,
+    program: TrialProgram,
+}
+
+/// A trial start that can be made.
+pub(crate) struct TrialStart {
+    remote: RemoteHost,
+    components: Vec<TrialComponent>,
+    change: TrialChange,
+}
+
+/// A snapshot on the controller.
+struct TrialData<'a> {
+    file: &'a Path,
+    size: u64,
+    etcd_version: &'a str,
+    resources: &'a BTreeMap<String, u64>,
+}
+
+impl From<ApiDrillError> for StepFailure {
+    fn from(error: ApiDrillError) -> Self {
+        match error {
+            ApiDrillError::Unavailable(why) => Self::new(why),
+            ApiDrillError::Failed(failure) => failure,
+        }
+    }
+}
+
+/// `backup drill --to`: a trial start of another version on the data of a set. Returns a sentence.
+///
+/// # Errors
+/// It can't be made, or it has failed.
+pub async fn try_version(
+    site: &ClusterSite,
+    set: &BackupSet,
+    version: ReleaseVersion,
+    wait: WaitControl<'_>,
+) -> Result<String, StepFailure> {
+    let stored = set.manifest.snapshot.as_ref();
+    let stored = stored.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
+    let hosts = groups::control_plane_hosts(site);
+    let change = |_: &str| TrialChange {
+        version: Some(version),
+        ..TrialChange::default()
+    };
+    let trial = TrialStart::prepare(site, &hosts, change)
+        .await
+        .map_err(StepFailure::new)?;
+    let file = snapshot::open(set, stored, &site.backup_keys)?;
+    let data = TrialData {
+        file: file.path(),
+        size: stored.size,
+        etcd_version: &stored.etcd_version,
+        resources: &stored.summary.resources,
+    };
+    Box::pin(trial.run_with(site, &data, wait)).await
+}
+
+impl TrialStart {
+    /// On the first of the hosts that can have one.
+    ///
+    /// # Errors
+    /// Why none can.
+    pub(crate) async fn prepare(
+        site: &ClusterSite,
+        hosts: &[String],
+        change: impl Fn(&str) -> TrialChange,
+    ) -> Result<Self, String> {
+        let mut why = "no control-plane node has etcd's programs".to_owned();
+        for host in hosts.iter().filter(|host| groups::is_member(site, host)) {
+            match Self::prepare_on(site, host, change(host)).await {
+                Ok(trial) => return Ok(trial),
+                Err(failure) => why = failure.message,
+            }
+        }
+        Err(why)
+    }
+
+    async fn prepare_on(
+        site: &ClusterSite,
+        host: &str,
+        change: TrialChange,
+    ) -> Result<Self, StepFailure> {
+        let remote = site.host(host).await?;
+        let keys = NodeEncryption::read(remote.clone()).await?.file;
+        if keys.is_some_and(|file| file.content.has_kms()) {
+            return Err(StepFailure::new(
+                "the API server needs its KMS plugin, which a trial start never calls",
+            ));
+        }
+        let (machine, mut components) = (read_machine(&remote).await?, Vec::new());
+        for kind in ComponentKind::CONTROL_PLANE {
+            let name = kind.program();
+            let state = machine
+                .component(kind)
+                .filter(|one| one.unresolved.is_none());
+            let state = state.ok_or_else(|| {
+                StepFailure::new(format!("the flags of {name} on {host} are unknown"))
+            })?;
+            let config = (change.manifests.get(&kind))
+                .map_or_else(|| state.config.clone(), |pod| read_config(pod, kind));
+            let program = TrialProgram::find(site, (host, state), &config, change.version);
+            let program = program.ok_or_else(|| {
+                StepFailure::new(format!("`kubernetes_programs` has no {name} for {host}"))
+            })?;
+            components.push(TrialComponent {
+                kind,
+                config,
+                program,
+            });
+        }
+        Ok(Self {
+            remote,
+            components,
+            change,
+        })
+    }
+
+    pub(crate) fn host(&self) -> &str {
+        &self.remote.name
+    }
+
+    /// On a new snapshot. Returns a sentence about what has worked.
+    ///
+    /// # Errors
+    /// A component ends or refuses a request, or the node has no room for the trial start.
+    pub(crate) async fn run(
+        &self,
+        site: &ClusterSite,
+        wait: WaitControl<'_>,
+    ) -> Result<String, StepFailure> {
+        let (etcd, source) = snapshot::choose(site, &kopsrun_journal::NullSink).await?;
+        let scratch = UnpackDirectory::new(&site.backups)?;
+        let file = scratch.path().join("snapshot.db");
+        let failed = |why: &dyn std::fmt::Display| {
+            StepFailure::new(format!("no snapshot can be taken: {why}"))
+        };
+        let mut into = tokio::fs::File::create(&file)
+            .await
+            .map_err(|why| failed(&why))?;
+        let taken = etcd.snapshot(&source.member, &mut into, &|_, _| {}).await;
+        taken.map_err(|why| failed(&why))?;
+        let checked = kopsrun_backup::snapshot::check(&file).map_err(|why| failed(&why))?;
+        let data = TrialData {
+            file: &file,
+            size: checked.size,
+            etcd_version: &source.etcd_version,
+            resources: &checked.summary.resources,
+        };
+        Box::pin(self.run_with(site, &data, wait)).await
+    }
+
+    async fn run_with(
+        &self,
+        site: &ClusterSite,
+        data: &TrialData<'_>,
+        wait: WaitControl<'_>,
+    ) -> Result<String, StepFailure> {
+        let version = ReleaseVersion::parse(data.etcd_version).unwrap_or_default();
+        let etcd =
+            drill_host::on_node(site, (version, None), None, Some(&self.remote), wait.sink).await;
+        let mut etcd = etcd.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{} has no etcd {version} with etcdctl",
+                self.host()
+            ))
+        })?;
+        let directory = EtcdDirectory::on_node(&etcd);
+        let work = async {
+            launch::check_memory(&directory, data.size).await?;
+            etcd.start(data.file).await?;
+            tokio::select! {
+                result = Box::pin(self.try_components(site, &etcd, data, wait)) => result,
+                never = launch::keep_alive(&directory) => match never {},
+            }
+        };
+        let result = work.await;
+        etcd.stop().await;
+        result
+    }
+
+    async fn try_components(
+        &self,
+        site: &ClusterSite,
+        etcd: &NodeEtcd,
+        data: &TrialData<'_>,
+        wait: WaitControl<'_>,
+    ) -> Result<String, StepFailure> {
+        let (directory, live) = (EtcdDirectory::on_node(etcd), node::open(site).await?);
+        let nodes = live.nodes().await?;
+        let credentials = ClientCredentials::read(
+            &live,
+            &self.remote,
+            node::find(site, &nodes, self.host()).map(node::name),
+        )
+        .await?;
+        let version = self.write_files(etcd, &directory).await?;
+        let limit = START + Duration::from_secs(data.size >> 20);
+        let trial = self.start_api_server(&directory, limit, wait).await?;
+        directory
+            .run_script(": >kube-controller-manager.go; : >kube-scheduler.go")
+            .await?;
+        let look = async || Ok(self.try_requests(&trial, &credentials).await);
+        wait.until(
+            "requests to the trial start",
+            (PAUSE, SETTLE),
+            look,
+            StepFailure::new,
+        )
+        .await?;
+        let (mut waiting, mut serving) = (
+            wait.begin("the controller manager and the scheduler of the trial start"),
+            None,
+        );
+        while serving.is_none_or(|since: Instant| since.elapsed() < STAYS_UP) {
+            waiting.pause(PAUSE, "").await?;
+            self.require_running(&directory).await?;
+            let script = "grep -ls 'Serving securely' kube-controller-manager.log kube-scheduler.log | wc -l";
+            // One that serves no port says nothing.
+            if serving.is_none()
+                && (directory.run_script(script).await?.trim() == "2"
+                    || waiting.duration() > STAYS_UP * 6)
+            {
+                serving = Some(Instant::now());
+            }
+        }
+        drop(waiting);
+        let served = list_resources(&live).await?;
+        let read = objects::check(
+            &trial,
+            &served,
+            data.resources,
+            self.change.version.is_some(),
+        )
+        .await?;
+        self.require_running(&directory).await?;
+        let read = if read > 0 {
+            format!(", and read {}", count_of(read, "object"))
+        } else {
+            String::new()
+        };
+        Ok(format!(
+            "the control plane of v{version} started with the flags of {}{read}",
+            self.host()
+        ))
+    }
+
+    /// Returns the version of the programs.
+    async fn write_files(
+        &self,
+        etcd: &NodeEtcd,
+        directory: &EtcdDirectory,
+    ) -> Result<ReleaseVersion, StepFailure> {
+        directory
+            .write_private("functions.sh", include_bytes!("functions.sh"))
+            .await?;
+        let mut files = self.change.files.clone();
+        files.retain(|file| file.after.is_some());
+        for (index, content) in files
+            .iter()
+            .filter_map(|file| file.after.as_ref())
+            .enumerate()
+        {
+            directory
+                .write_private(&format!("file.{index}"), content.expose())
+                .await?;
+        }
+        let mut version = ReleaseVersion::default();
+        for TrialComponent {
+            kind,
+            config,
+            program,
+        } in &self.components
+        {
+            version = program.provide(etcd, *kind).await?;
+            if let Some(wanted) = self.change.version.filter(|wanted| *wanted != version) {
+                return Err(StepFailure::new(format!(
+                    "the {} for v{wanted} is v{version}",
+                    kind.program()
+                )));
+            }
+            let script = command::write_script(*kind, config, version.minor, &files);
+            directory
+                .write_private(&format!("{}.run", kind.program()), script.as_bytes())
+                .await?;
+        }
+        Ok(version)
+    }
+
+    /// Returns when it is ready.
+    async fn start_api_server(
+        &self,
+        directory: &EtcdDirectory,
+        limit: Duration,
+        wait: WaitControl<'_>,
+    ) -> Result<KubeClient, StepFailure> {
+        let names = ComponentKind::CONTROL_PLANE
+            .map(ComponentKind::program)
+            .join(" ");
+        directory.run_script(": >kube-apiserver.go").await?;
+        let mut port = launch::choose_port();
+        while self.remote.connect_port("127.0.0.1", port).await.is_ok() && port < 30_000 {
+            port += 1;
+        }
+        let command = format!(
+            "systemd-socket-activate --listen 127.0.0.1:{port} unshare --net --mount --pid --fork --kill-child --mount-proc \
+             sh -c '. ./functions.sh; serve {names}'"
+        );
+        launch::supervise(directory, &command).await?;
+        let access = Arc::new(TrialAccess {
+            remote: self.remote.clone(),
+            port,
+        });
+        let look = async || {
+            self.require_running(directory).await?;
+            Ok(match KubeClient::open(vec![access.clone()]).await {
+                Ok(kube) => api::readiness_of(&kube).await.map(|()| kube),
+                Err(why) if why.code() == 401 => {
+                    return Err(StepFailure::new(format!(
+                        "the administrator would be locked out: {why}"
+                    )));
+                }
+                Err(_) => Err("it doesn't answer yet".to_owned()),
+            })
+        };
+        let late = |why| {
+            StepFailure::new(format!(
+                "the API server isn't ready after {} s: {why}",
+                limit.as_secs()
+            ))
+        };
+        wait.until(
+            "the API server of the trial start",
+            (PAUSE, limit),
+            look,
+            late,
+        )
+        .await
+    }
+
+    async fn try_requests(
+        &self,
+        trial: &KubeClient,
+        credentials: &ClientCredentials,
+    ) -> Result<(), String> {
+        credentials.try_requests(trial).await?;
+        let manifest = self.change.manifests.get(&ComponentKind::ApiServer);
+        let anonymous = trial
+            .with_identity(&KubeIdentity::Anonymous)
+            .map_err(|why| why.to_string())?;
+        for probe in manifest.map(list_probes).unwrap_or_default() {
+            anonymous.text(&probe.path).await.map_err(|why| {
+                format!(
+                    "the kubelet would kill the API server, because its probes are anonymous: {why}"
+                )
+            })?;
+        }
+        Ok(())
+    }
+
+    async fn require_running(&self, directory: &EtcdDirectory) -> Result<(), StepFailure> {
+        let script = r#"for name in kube-apiserver kube-controller-manager kube-scheduler api; do
+            [ ! -s $name.ended ] || { echo $name; cat $name.ended; tail -n 2000 $name.log; break; }; done"#;
+        let output = directory.run_script(script).await?;
+        Err(StepFailure::new(
+            match Vec::from_iter(output.splitn(3, '\n'))[..] {
+                [""] | [] => return Ok(()),
+                [_, "137", ..] => launch::KILLED.to_owned(),
+                ["api", _, log] => format!(
+                    "{} can't make the namespaces of a trial start: {}",
+                    self.host(),
+                    describe_last_error(log)
+                ),
+                [name, _, log] => format!("{name} would not start: {}", describe_last_error(log)),
+                _ => "a component has ended without a word".to_owned(),
+            },
+        ))
+    }
+}
+
+/// Shows the trial start's API server to `KubeClient` as the host's own.
+struct TrialAccess {
+    remote: RemoteHost,
+    port: u16,
+}
+
+impl HostAccess for TrialAccess {
+    fn host(&self) -> &str {
+        &self.remote.name
+    }
+
+    fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {
+        self.remote.read(path)
+    }
+
+    fn connect_port<'a>(
+        &'a self,
+        address: &'a str,
+        _: u16,
+    ) -> BoxFuture<'a, io::Result<HostTunnel>> {
+        self.remote.connect_port(address, self.port)
+    }
+}

@@ -1,0 +1,94 @@
+//! Where a node gets the programs for a trial start.
+
+use super::command::program_name;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::configuration::pod::split_image;
+use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
+use kopsrun_cluster::machine::programs::UNPACK_IMAGE;
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState};
+use kopsrun_cluster::{ReleaseVersion, quote};
+use kopsrun_safe_types::foreign::JoinName;
+use std::path::PathBuf;
+
+/// `crictl` asks the runtime, which knows its mirrors and credentials.
+const PULL: &str = r#"unpacked=$PWD; unpack "$image"
+if [ ! -s "$programs" ]; then
+  { crictl pull "$image" || ctr -n k8s.io images pull --hosts-dir /etc/containerd/certs.d "$image" || docker pull "$image"; } >pull.log 2>&1
+  unpack "$image"
+fi
+[ -s "$programs" ] || { echo "the image $image can't be pulled or unpacked: $(grep -v 'not found$' pull.log | tail -n 1)" >&2; exit 1; }"#;
+/// Where the role `kubernetes_programs` stages binaries, by version.
+const STAGED: &str = "/var/lib/kopsrun/kubernetes";
+
+pub(super) enum TrialProgram {
+    /// A path on the node.
+    Installed(String),
+    Image(String),
+    /// A file on the controller, and where the node may have it already.
+    Upload(PathBuf, String),
+}
+
+impl TrialProgram {
+    /// `config`: how it will be started. `version`: another one than it has. None: only the provisioner knows where that comes from.
+    pub(super) fn find(
+        site: &ClusterSite,
+        (host, state): (&str, &ComponentState),
+        config: &ComponentConfig,
+        version: Option<ReleaseVersion>,
+    ) -> Option<Self> {
+        let Some(version) = version else {
+            let running = state
+                .program_on_host()
+                .filter(|_| config.image == state.config.image);
+            return (running.map(Self::Installed)).or(config.image.clone().map(Self::Image));
+        };
+        if let Some(image) = &config.image {
+            return Some(Self::Image(format!("{}:v{version}", split_image(image).0)));
+        }
+        let named = PathBuf::from(
+            (site.variable)(host, "kubernetes_programs").filter(|dir| !dir.is_empty())?,
+        );
+        let program = state.kind.program();
+        let paths = [
+            named.entry(format!("v{version}")).entry(program),
+            named.entry(program),
+        ];
+        let path = paths.into_iter().find(|path| path.is_file())?;
+        Some(Self::Upload(path, format!("{STAGED}/v{version}/{program}")))
+    }
+
+    /// Puts it into the temporary etcd's directory, and returns its version.
+    pub(super) async fn provide(
+        &self,
+        etcd: &NodeEtcd,
+        kind: ComponentKind,
+    ) -> Result<ReleaseVersion, StepFailure> {
+        let name = program_name(kind);
+        let script = match self {
+            // The container that a program lies in may end.
+            Self::Installed(path) => format!("cp -L {} {name}", quote(path)),
+            Self::Upload(_, staged) if etcd.remote.stat(staged).await?.is_some() => {
+                format!("cp -L {} {name}", quote(staged))
+            }
+            Self::Upload(path, _) => {
+                etcd.remote
+                    .send(&format!("{}/{name}", etcd.dir), path, "0700")
+                    .await?;
+                ":".to_owned()
+            }
+            Self::Image(image) => format!(
+                "programs={}; image={}\n{UNPACK_IMAGE}\n{PULL}\nmv $programs {name}",
+                kind.program(),
+                quote(image.trim_start_matches('-'))
+            ),
+        };
+        let script = format!(
+            "cd {} || exit 1\n{script} && ./{name} --version",
+            quote(&etcd.dir)
+        );
+        let version = ReleaseVersion::parse(&etcd.remote.script(&script).await?);
+        version
+            .ok_or_else(|| StepFailure::new(format!("{} doesn't say its version", kind.program())))
+    }
+}

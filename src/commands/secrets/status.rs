@@ -1,0 +1,76 @@
+//! `kopsrun secrets status`: the values in etcd by their key, and the keys of each API server.
+
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::shared_args::OutputFormat;
+use crate::operations::reports::secrets_status::{SecretsStatus, read_status};
+use crate::output::color::LineTone;
+use crate::output::report::ReportText;
+use crate::output::table::TextTable;
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun secrets status -i inventory.yml
+  kopsrun secrets status -i inventory.yml --output json
+
+This command reads etcd itself, and the file of each API server. The exit code
+is 2 unless all Secrets have the key with which all API servers write.";
+
+/// Show which keys encrypt the values in etcd
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct SecretsStatusArgs {
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &SecretsStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let status = block_on(context, async { Ok(read_status(&site).await?) })?;
+    match context.format {
+        OutputFormat::Json => context.print_json(&serde_json::json!(status))?,
+        OutputFormat::Text => context.print_report(&draw(&status))?,
+    }
+    Ok(if status.problems.is_empty() {
+        0
+    } else {
+        ExitKind::Failed.code()
+    })
+}
+
+fn draw(status: &SecretsStatus) -> ReportText {
+    let mut report = ReportText::default();
+    let mut values = TextTable::new(["RESOURCE", "KEY", "VALUES"]);
+    for one in &status.stored {
+        values.row([
+            one.resource.clone(),
+            one.key.clone(),
+            one.values.to_string(),
+        ]);
+    }
+    let mut servers = TextTable::new(["API SERVER", "WRITES", "ALSO READS"]);
+    for one in &status.api_servers {
+        servers.row([
+            one.host.clone(),
+            one.keys[0].clone(),
+            one.keys[1..].join(", "),
+        ]);
+    }
+    for table in [values, servers] {
+        report.table(&table);
+        report.gap();
+    }
+    for problem in &status.problems {
+        report.line(LineTone::Warning, problem);
+    }
+    if status.problems.is_empty() {
+        report.line(
+            LineTone::Good,
+            "all Secrets are encrypted with the current key",
+        );
+    }
+    report
+}
