@@ -149,7 +149,9 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     assert!(!taken.contains("audit-policy-file"), "{taken}");
     assert!(!taken.contains("INCOMPLETE"), "{taken}");
     let set = newest_set(&lab);
-    run(&lab, "backup create --limit node2").says(0, &["INCOMPLETE", "kube_control_plane"]);
+    // A new cluster encrypts its Secrets, and the worker's forged keys don't count.
+    lab.kopsrun(&["backup", "create", "--limit", "node2"])
+        .says(2, &["INCOMPLETE", "kube_control_plane", "secretbox:"]);
     kubectl("create configmap after-the-backup");
 
     lab.run(&["replace", "node1", "node2"]);
