@@ -11,6 +11,10 @@ use std::time::Duration;
 
 const MARKER: &str = "nobody-may-read-this";
 const ROTATE: [&str; 4] = ["secrets", "rotate", "--yes", "--soak=1s"];
+/// As the refusal to restore a healthy etcd advises.
+const STOP_ETCD: &str =
+    "cd /etc/kubernetes; mkdir -p kopsrun-restore; mv manifests/etcd.yaml kopsrun-restore/
+for _ in $(seq 120); do grep -qsx etcd /proc/[0-9]*/comm || exit 0; sleep 0.5; done; exit 1";
 const WEBHOOK: &str = "
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
@@ -149,6 +153,9 @@ fn secrets_are_encrypted_and_rotated_and_an_older_snapshot_is_restored() {
 
     lab.succeed(&["backup", "drill", &older])
         .says(0, &["the set has no encryption keys", "Secrets"]);
+    for host in PLANES {
+        lab.sh(host, STOP_ETCD);
+    }
     lab.succeed(&["restore", "etcd", &older, "--yes"])
         .says(0, &["the older encryption keys"]);
     for server in 0..PLANES.len() {
