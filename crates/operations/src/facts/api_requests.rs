@@ -110,12 +110,9 @@ async fn write_lease(kube: &KubeClient) -> Result<(), KubeError> {
 /// Sends a pod through admission, and stores nothing.
 pub(crate) async fn admit_pod(kube: &KubeClient) -> Result<(), String> {
     let container = json!({ "name": "probe", "image": "registry.k8s.io/pause" });
-    let pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": PROBE }, "spec": { "containers": [container] } });
-    let path = "/api/v1/namespaces/kube-system/pods?dryRun=All";
-    let answer = kube
-        .send("admit a pod in kube-system", (Method::POST, path), &pod)
-        .await;
-    answer.map(drop).map_err(|why| why.to_string())
+    let pod = json!({ "metadata": { "name": PROBE, "namespace": "kube-system" }, "spec": { "containers": [container] } });
+    let pod = serde_json::from_value(pod).map_err(|why| why.to_string())?;
+    kube.admit_pod(&pod).await.map_err(|why| why.to_string())
 }
 
 /// The way of `kubectl logs` and `kubectl exec`.

@@ -107,7 +107,7 @@ pub(crate) struct EncryptedResources {
 
 impl EncryptedResources {
     /// False for an entry that only excepts its resources from a later one with a wildcard.
-    pub(crate) fn is_meant(&self) -> bool {
+    fn is_meant(&self) -> bool {
         self.resources.iter().any(|one| one == SECRETS)
             || !self.keys.iter().all(EncryptionKey::is_identity)
     }
@@ -207,6 +207,11 @@ impl EncryptionFile {
         self.0.iter().flat_map(|entry| &entry.keys)
     }
 
+    /// Without the entries that only except their resources from a later one.
+    pub(crate) fn meant_entries(&self) -> impl Iterator<Item = &EncryptedResources> {
+        self.0.iter().filter(|entry| entry.is_meant())
+    }
+
     pub(crate) fn has_kms(&self) -> bool {
         self.keys().any(|key| key.provider == KMS)
     }
@@ -227,7 +232,7 @@ impl EncryptionFile {
         first.is_some_and(|key| !key.is_identity())
     }
 
-    /// The same file with another list of keys in each entry that [`EncryptedResources::is_meant`].
+    /// The same file with another list of keys in each of its [`Self::meant_entries`].
     pub(crate) fn map_keys(&self, change: impl Fn(&mut Vec<EncryptionKey>)) -> Self {
         let mut file = self.clone();
         for entry in file.0.iter_mut().filter(|entry| entry.is_meant()) {
@@ -239,10 +244,11 @@ impl EncryptionFile {
     /// It also reads with these keys, and writes as before.
     pub(crate) fn with_readers<'a>(
         &self,
-        more: impl Iterator<Item = &'a EncryptionKey> + Clone,
+        more: impl IntoIterator<Item = &'a EncryptionKey>,
     ) -> Self {
+        let more = Vec::from_iter(more);
         self.map_keys(|keys| {
-            for key in more.clone() {
+            for &key in &more {
                 if !keys.contains(key) {
                     keys.push(key.clone());
                 }
@@ -412,7 +418,7 @@ resources:
     fn excepted_resources_get_no_key() {
         let key = EncryptionKey::generate(7);
         let file = EncryptionFile::parse(FILE.as_bytes()).expect("a file");
-        let file = file.with_readers([&key, &key].into_iter());
+        let file = file.with_readers([&key, &key]);
         assert_eq!([file.0[0].keys.len(), file.0[1].keys.len()], [1, 4]);
         assert_eq!(key.number(), Some(7));
     }

@@ -40,17 +40,9 @@ pub struct SecretsStatus {
 /// etcd or a control-plane node can't be read.
 pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailure> {
     let (nodes, (etcd, _)) = tokio::try_join!(NodeEncryption::read_all(site), status::open(site))?;
-    let entries = || {
-        nodes
-            .iter()
-            .flat_map(|node| &node.file)
-            .flat_map(|file| &file.content.0)
-    };
-    let meant = Vec::from_iter(
-        entries()
-            .filter(|entry| entry.is_meant())
-            .flat_map(|entry| &entry.resources),
-    );
+    let files = nodes.iter().flat_map(|node| &node.file);
+    let entries = files.flat_map(|file| file.content.meant_entries());
+    let meant = Vec::from_iter(entries.flat_map(|entry| &entry.resources));
     let mut counts = BTreeMap::<_, u64>::new();
     let count = |key: &[u8], value: &[u8]| {
         let (resource, key) = (resource(key), key_of_value(value));
@@ -65,8 +57,7 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailur
         let entries = node
             .file
             .iter()
-            .flat_map(|file| &file.content.0)
-            .filter(|entry| entry.is_meant());
+            .flat_map(|file| file.content.meant_entries());
         let mut keys = IndexSet::<String>::from_iter(
             entries
                 .flat_map(|entry| &entry.keys)

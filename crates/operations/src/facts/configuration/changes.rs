@@ -110,6 +110,11 @@ impl SettingChange {
         (self.group() == FLAG).then(|| self.setting.path[1].as_str())
     }
 
+    /// The kubelet will ask for a serving certificate, which somebody has to approve.
+    pub(crate) fn requests_serving_certificate(&self) -> bool {
+        self.setting.name() == "serverTLSBootstrap" && self.setting.to == true
+    }
+
     /// Its value may have a password, as a proxy's URL does.
     fn is_confidential(&self) -> bool {
         let name = self.setting.name();

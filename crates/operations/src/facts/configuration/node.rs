@@ -198,12 +198,9 @@ impl NodeSettings {
             }
         }
         let names = &all.desired.cluster["apiServer"]["certSANs"];
-        let config = pod::read_config(&component.desired, component.kind);
-        let path = config
-            .flag("tls-cert-file")
-            .and_then(|path| config.host_path(path));
-        if let Some(path) =
-            path.filter(|_| component.kind == ComponentKind::ApiServer && !names.is_null())
+        if component.kind == ComponentKind::ApiServer
+            && !names.is_null()
+            && let Some(path) = pod::find_certificate(&component.desired)
         {
             let pem = installed.remote.read(&path).await;
             let pem = pem.map_err(|error| StepFailure::from_host_io(&self.host, error))?;

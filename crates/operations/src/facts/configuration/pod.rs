@@ -131,3 +131,9 @@ pub(crate) fn list_settings(pod: &Json, kind: ComponentKind, with_probes: bool) 
     }
     all
 }
+
+/// Where the host has the serving certificate of the API server with this manifest.
+pub(crate) fn find_certificate(manifest: &Json) -> Option<String> {
+    let config = read_config(manifest, ComponentKind::ApiServer);
+    config.host_path(config.flag("tls-cert-file")?)
+}

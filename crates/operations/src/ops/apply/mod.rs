@@ -81,7 +81,7 @@ impl ApplyOptions {
             if self.is_limited {
                 return Ok(());
             }
-            configure::record_inventory(&cx.site, &kube).await
+            configure::config_maps::record_inventory(&cx.site, &kube).await
         };
         if let Err(why) = record.await {
             cx.warn(

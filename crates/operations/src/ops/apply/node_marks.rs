@@ -8,15 +8,15 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::node::{self, parse_labels};
+use crate::ops::configure::config_maps::{self, NAMESPACE};
 use crate::steps::labels_taints::{NodeMarks, is_temporary};
 use crate::steps::taints::retaint;
-use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, WriteResult, taints};
+use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, taints};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fmt;
 
-const NAMESPACE: &str = "kube-system";
 const CONFIG_MAP: &str = "kopsrun-applied";
 
 /// The keys of labels, and `key:effect` of taints.
@@ -144,35 +144,27 @@ pub(super) async fn record(
     options: &ApplyOptions,
 ) -> Result<(), StepFailure> {
     let nodes = kube.nodes().await?;
-    let stored = kube.config_map(NAMESPACE, CONFIG_MAP).await?;
-    let mut map: ConfigMap = stored.clone().unwrap_or_default();
-    let before = map.data.take().unwrap_or_default();
-    let mut data = before.clone();
-    data.retain(|name, _| nodes.iter().any(|node| node::name(node) == name));
-    for host in groups::planes_and_workers(site) {
-        let Some(found) = node::find(site, &nodes, &host).filter(|_| options.selects(&host)) else {
-            continue;
-        };
-        let marks = AppliedMarks::from_marks(&read_declared(site, &host)?);
-        let name = node::name(found).to_owned();
-        if marks == AppliedMarks::default() {
-            data.remove(&name)
-        } else {
-            data.insert(name, serde_json::to_string(&marks).unwrap_or_default())
-        };
-    }
-    if data == before {
-        return Ok(());
-    }
-    map.metadata.namespace = Some(NAMESPACE.to_owned());
-    map.metadata.name = Some(CONFIG_MAP.to_owned());
-    map.data = Some(data);
-    let written = match stored {
-        Some(_) => kube.replace_config_map(&map).await?,
-        None => kube.create_config_map(&map).await?,
+    let change = |map: &mut ConfigMap| {
+        let before = map.data.clone().unwrap_or_default();
+        let mut data = before.clone();
+        data.retain(|name, _| nodes.iter().any(|node| node::name(node) == name));
+        for host in groups::planes_and_workers(site) {
+            let Some(found) = node::find(site, &nodes, &host).filter(|_| options.selects(&host))
+            else {
+                continue;
+            };
+            let marks = AppliedMarks::from_marks(&read_declared(site, &host)?);
+            let name = node::name(found).to_owned();
+            if marks == AppliedMarks::default() {
+                data.remove(&name)
+            } else {
+                data.insert(name, serde_json::to_string(&marks).unwrap_or_default())
+            };
+        }
+        if data != before {
+            map.data = Some(data);
+        }
+        Ok(())
     };
-    match written {
-        WriteResult::Done(_) => Ok(()),
-        WriteResult::Conflict => Err(StepFailure::new("somebody else has just changed it")),
-    }
+    config_maps::edit(kube, CONFIG_MAP, change).await
 }

@@ -25,11 +25,7 @@ pub(super) async fn add_names(
     ) else {
         return Ok(());
     };
-    let config = pod::read_config(manifest, kind);
-    let path = config
-        .flag("tls-cert-file")
-        .and_then(|path| config.host_path(path))
-        .unwrap_or_default();
+    let path = pod::find_certificate(manifest).unwrap_or_default();
     let refusal = |why: &str| {
         StepFailure::new(format!(
             "{}: {path} can't get more names: {why}",

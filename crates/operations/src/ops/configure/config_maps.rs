@@ -15,23 +15,26 @@ use kopsrun_cluster::kube::{ConfigMap, KubeClient, WriteResult};
 use serde_json::json;
 use std::sync::Arc;
 
-pub(super) const NAMESPACE: &str = "kube-system";
+pub(crate) const NAMESPACE: &str = "kube-system";
 
 type DocumentUpload = (Arc<ConfigureContext>, DocumentKind);
 
 /// Creates the ConfigMap if there is none. Nothing is written if `change` leaves it as it is.
-pub(super) async fn edit(
+pub(crate) async fn edit(
     kube: &KubeClient,
     name: &str,
     change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
 ) -> Result<(), StepFailure> {
     let stored = kube.config_map(NAMESPACE, name).await?;
-    let mut map = stored.clone().unwrap_or_default();
+    let before = stored.clone().unwrap_or_default();
+    let mut map = before.clone();
+    change(&mut map)?;
+    if map == before {
+        return Ok(());
+    }
     map.metadata.namespace = Some(NAMESPACE.to_owned());
     map.metadata.name = Some(name.to_owned());
-    change(&mut map)?;
     let written = match stored {
-        Some(stored) if stored == map => return Ok(()),
         Some(_) => kube.replace_config_map(&map).await?,
         None => kube.create_config_map(&map).await?,
     };

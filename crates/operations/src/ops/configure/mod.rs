@@ -5,15 +5,14 @@
 
 mod add_ons;
 mod certificate;
-mod config_maps;
+pub(crate) mod config_maps;
 mod proxy;
 #[cfg(test)]
 mod whole_plan_tests;
 
-pub(crate) use config_maps::record_inventory;
-
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::configuration::node::NodeSettings;
 use crate::facts::configuration::update::ComponentUpdate;
@@ -384,7 +383,7 @@ impl Operation for ConfigureOptions {
             .flat_map(|node| &node.updates);
         if updates
             .flat_map(|one| &one.changes)
-            .any(|one| one.setting.name() == "serverTLSBootstrap" && one.setting.to == true)
+            .any(SettingChange::requests_serving_certificate)
         {
             parts.reverse();
         }

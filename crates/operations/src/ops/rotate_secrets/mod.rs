@@ -79,17 +79,15 @@ impl RotatedNode {
             }
             let mut files = Vec::new();
             if phase == RotationPhase::Remove {
-                let old = Vec::from_iter(
-                    content
-                        .keys()
-                        .filter(|old| next.keys().all(|kept| kept != *old)),
-                );
+                let old = content
+                    .keys()
+                    .filter(|old| next.keys().all(|kept| kept != *old));
                 let retired = self.retired.as_ref();
                 let all = retired.map_or_else(
                     || EncryptionFile::for_secrets(Vec::new()),
                     |file| file.content.clone(),
                 );
-                let all = all.with_readers(old.into_iter()).to_bytes();
+                let all = all.with_readers(old).to_bytes();
                 files.push(FileUpdate::new(
                     RETIRED_FILE,
                     retired.map(|file| &file.found),
@@ -131,8 +129,9 @@ fn require_keys(
             "the API server on {host} uses a KMS plugin, so its keys are rotated in the KMS"
         )));
     }
-    let meant = || file.content.0.iter().filter(|entry| entry.is_meant());
-    let has_events = meant()
+    let has_events = file
+        .content
+        .meant_entries()
         .flat_map(|entry| &entry.resources)
         .any(|name| name.contains('*') || name.starts_with("events"));
     if node
@@ -145,7 +144,7 @@ fn require_keys(
             "the API server on {host} has --etcd-prefix or encrypts in a second etcd, so kopsrun can't check that no value has the old key"
         )));
     }
-    if meant().next().is_none() {
+    if file.content.meant_entries().next().is_none() {
         return Err(StepFailure::new(format!(
             "{host}: {} names no resource to encrypt",
             file.path
@@ -299,11 +298,7 @@ impl Operation for RotateOptions {
             return Err(OperationReport::done("Secrets are encrypted already").into());
         }
         let unfinished = phases::find_unfinished(&files, is_marked);
-        let meant = files
-            .iter()
-            .take(1)
-            .flat_map(|file| &file.0)
-            .filter(|entry| entry.is_meant());
+        let meant = files.iter().take(1).flat_map(|file| file.meant_entries());
         let resources = Vec::from_iter(meant.flat_map(|entry| entry.resources.clone()));
         let mut notes = vec![format!("the new key is for: {}", resources.join(", "))];
         notes.extend(unfinished.as_ref().map(|key| {

@@ -1,6 +1,6 @@
 //! Which files the API servers need, in which order, from whatever files they have. Pure.
 //!
-//! Nothing else records how far a rotation has come: a separate state can disagree with the files
+//! The mark in etcd says only that a rotation has begun, not how far it has come: a separate state can disagree with the files
 //! (<https://github.com/k3s-io/k3s/issues/13763>).
 
 use crate::engine::StepFailure;

@@ -38,12 +38,15 @@ pub(super) async fn is_pending(remote: &RemoteHost) -> Result<bool, StepFailure>
 /// # Errors
 /// A node keeps it: another run is at work there.
 pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Result<(), StepFailure> {
+    if cx.mode.plan_only {
+        return Ok(());
+    }
     let each = hosts.iter().map(async |host| {
         // Whoever needs an unreachable host says so.
         let Ok(remote) = cx.site.host(host).await else {
             return Ok(());
         };
-        if cx.mode.plan_only || !is_pending(&remote).await.unwrap_or(false) {
+        if !is_pending(&remote).await.unwrap_or(false) {
             return Ok(());
         }
         let look = async || {

@@ -7,6 +7,7 @@ pub(crate) use fallback::{STEP_FILE, wait_for_reverts};
 
 use crate::engine::host_files;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::installed::{add_stamp, has_stamp, settings_path};
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
 use crate::facts::configuration::{pod, rules};
@@ -379,7 +380,7 @@ impl SettingsChange {
         if update
             .changes
             .iter()
-            .any(|one| one.setting.name() == "serverTLSBootstrap" && one.setting.to == true)
+            .any(SettingChange::requests_serving_certificate)
         {
             let address =
                 node::address(&cx.site, &remote.name).unwrap_or_else(|| "127.0.0.1".to_owned());

@@ -234,10 +234,7 @@ impl ApiServerDrill<'_> {
                 );
                 note(self.sink, MessageLevel::Warning, text);
                 let retired = retired.map(|one| one.content).unwrap_or_default();
-                return Some(
-                    file.content
-                        .with_readers(Vec::from_iter(retired.keys()).into_iter()),
-                );
+                return Some(file.content.with_readers(retired.keys()));
             }
         }
         None
