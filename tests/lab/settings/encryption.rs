@@ -126,11 +126,13 @@ fn secrets_are_encrypted_and_rotated_and_an_older_snapshot_is_restored() {
     let sets = kopsrun::backup::list(&kopsrun::backup::SetDirectory::in_state(&lab.state()));
     let older = sets.expect("sets").sets.pop().expect("a set").manifest.set;
     while_readers_ask(lab, || {
+        // No API server has the new key yet, and the next run must not take the old one for it.
+        assert!(lab.kill_at(&ROTATE, ("step_started", "rotate-node1-add", 0)));
         let mut steps = vec!["rotate-node1-promote"];
         if every_step() {
             steps = vec![
-                "mark",
                 "rotate-node1-add",
+                "mark",
                 "backup-keys",
                 "rotate-node1-promote",
                 "rewrite",

@@ -26,7 +26,7 @@ pub(crate) const FLAG: &str = "encryption-provider-config";
 pub(crate) const OWN_FILE: &str = concat!(ENCRYPTION_DIR, "/configuration.json");
 /// The keys that rotations have removed. No API server reads it. A snapshot from before a rotation can't be restored without them.
 pub(crate) const RETIRED_FILE: &str = concat!(ENCRYPTION_DIR, "/retired.json");
-/// A key in etcd, there from the first step of a rotation to its last. The files don't show whether the old values are out of the
+/// A key in etcd, there from the moment when all API servers have a rotation's new key to its last step. The files don't show whether the old values are out of the
 /// database. Its value is the cluster's id, so that it means nothing after a restore.
 pub(crate) const ROTATION_MARK: &str = "/kopsrun/secrets-rotation";
 pub(crate) const SECRETS: &str = "secrets";

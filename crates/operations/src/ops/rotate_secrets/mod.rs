@@ -343,8 +343,9 @@ impl Operation for RotateOptions {
         let last_backup = StepDefinition::once("backup", KeyRotation::finish)
             .title("Take a new backup and verify it")
             .sentence("take the first set that has only values with the new key");
-        let part = PlanPart::new(facts.notes.clone(), vec![mark.bind_context(rotation)])
-            .followed_by(PlanPart::from_steps(add))
+        // The mark says that the newest key is the rotation's own, so it can't come before that key.
+        let part = PlanPart::new(facts.notes.clone(), add)
+            .ends_with(Some(mark.bind_context(rotation)))
             .ends_with((!promote.is_empty()).then(|| first_backup.bind_context(rotation)))
             .followed_by(PlanPart::from_steps(promote))
             .ends_with(Some(rewrite::step(rotation)))
