@@ -6,7 +6,7 @@ use crate::machines::{TestLab, events};
 use crate::nodes::falls_silent;
 use serde_json::Value;
 
-const SMALL: [&str; 3] = ["node1", "node4", "node5"];
+pub const SMALL: [&str; 3] = ["node1", "node4", "node5"];
 const REPLACE: [&str; 4] = [
     "replace-node",
     "node4",
@@ -16,11 +16,11 @@ const REPLACE: [&str; 4] = [
 const KUBELET: &str = "/etc/kubernetes/kubelet-config.yaml";
 const RUNTIME: &str = "/etc/containerd/config.toml";
 
-fn start_cluster(name: &str, layout: &str, hosts: &[&str]) -> KubeCluster {
+pub fn start_cluster(name: &str, layout: &str, hosts: &[&str]) -> KubeCluster {
     KubeCluster::of_lab(TestLab::with(name, &format!("{layout}-{NEW}"), hosts))
 }
 
-fn assert_healthy(cluster: &KubeCluster, after: &str) {
+pub fn assert_healthy(cluster: &KubeCluster, after: &str) {
     let nodes = Vec::from_iter(cluster.0.names().iter().map(String::as_str));
     // No registry has the image of the checker's pods, which is the same as the sandbox image.
     for host in &nodes {

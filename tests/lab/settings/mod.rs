@@ -3,6 +3,7 @@
 
 mod bad_changes;
 mod encryption;
+mod kubespray;
 mod nodes;
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};

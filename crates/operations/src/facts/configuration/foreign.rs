@@ -1,41 +1,46 @@
 //! Declared settings of a cluster whose configuration kubespray or another tool writes. They are only compared.
 
 use super::documents::{SettingDocuments, merge_settings, section_name};
+use super::node::find_missing_names;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::machine::read_machine;
-use crate::facts::settings;
-use kopsrun_cluster::machine::ComponentKind;
+use crate::facts::settings::{self, items, to_text};
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use serde_json::{Value as Json, json};
+use std::path::Path;
 
-/// A sentence for each declared flag or kubelet setting that the host's components don't have.
+/// A sentence for each declared setting that the host's components don't have.
 pub(super) async fn compare_host(
     site: &ClusterSite,
     declared: &SettingDocuments,
     host: &str,
 ) -> Result<Vec<String>, StepFailure> {
-    let mut kubelet = declared.kubelet.clone();
-    let own = (site.value)(host, "kubelet_configuration")?.filter(Json::is_object);
-    settings::merge_over(&mut kubelet, &own.unwrap_or_else(|| json!({})));
+    let kubelet = read_kubelet_variables(site, &declared.kubelet, host)?;
     let sections =
         ComponentKind::CONTROL_PLANE.map(|kind| (kind, &declared.cluster[section_name(kind)]));
     let sections = sections
         .into_iter()
         .chain([(ComponentKind::Etcd, &declared.cluster["etcd"]["local"])]);
-    let flags = Vec::from_iter(sections.flat_map(|(kind, section)| {
-        settings::list_extra_flags(section)
-            .into_iter()
-            .map(move |flag| (kind, flag))
-    }));
-    if flags.is_empty() && kubelet == json!({}) {
+    let sections = Vec::from_iter(sections.filter(|(_, section)| !section.is_null()));
+    if sections.is_empty() && kubelet == json!({}) {
         return Ok(Vec::new());
     }
-    let machine = read_machine(&site.host(host).await?).await?;
+    let remote = site.host(host).await?;
+    let machine = read_machine(&remote).await?;
     let mut texts = Vec::new();
-    for (kind, flag) in flags {
-        if (machine.component(kind)).is_some_and(|one| !one.current_config().flags.contains(&flag))
-        {
-            texts.push(format!("{} lacks --{}={}", kind.program(), flag.0, flag.1));
+    for (kind, section) in sections {
+        let Some(state) = machine.component(kind) else {
+            continue;
+        };
+        let (program, config) = (kind.program(), state.current_config());
+        let missing = find_missing(section, &config, &state.config).into_iter();
+        texts.extend(missing.map(|what| format!("{program} lacks {what}")));
+        let path = (config.flag("tls-cert-file")).and_then(|path| state.config.host_path(path));
+        if let Some(path) = path.filter(|_| !section["certSANs"].is_null()) {
+            let names = find_missing_names(&remote, &path, &section["certSANs"]).await?;
+            let describe = |name| format!("{program}'s certificate lacks {name}");
+            texts.extend(names.iter().map(describe));
         }
     }
     let state = machine.component(ComponentKind::Kubelet);
@@ -49,4 +54,82 @@ pub(super) async fn compare_host(
             .map(|one| format!("the kubelet lacks {}: {}", one.name(), one.to)),
     );
     Ok(texts)
+}
+
+/// The host's own variables over the `shared` settings.
+fn read_kubelet_variables(
+    site: &ClusterSite,
+    shared: &Json,
+    host: &str,
+) -> Result<Json, StepFailure> {
+    let mut kubelet = shared.clone();
+    for (variable, key) in [
+        ("dns_domain", "clusterDomain"),
+        ("kubelet_cgroup_driver", "cgroupDriver"),
+    ] {
+        if let Some(value) = (site.variable)(host, variable).filter(|text| !text.is_empty()) {
+            kubelet[key] = json!(value);
+        }
+    }
+    let own = (site.value)(host, "kubelet_configuration")?.filter(Json::is_object);
+    settings::merge_over(&mut kubelet, &own.unwrap_or_else(|| json!({})));
+    Ok(kubelet)
+}
+
+/// The flags, variables and mounts of a section of the ClusterConfiguration that a component lacks. Only its manifest or unit, `written`,
+/// shows the last two. The value of a variable may be a password, and is not quoted.
+fn find_missing(
+    section: &Json,
+    running: &ComponentConfig,
+    written: &ComponentConfig,
+) -> Vec<String> {
+    let mut flags = settings::list_extra_flags(section);
+    flags.retain(|flag| !running.flags.contains(flag));
+    let mut missing = Vec::from_iter(
+        flags
+            .iter()
+            .map(|(name, value)| format!("--{name}={value}")),
+    );
+    for variable in items(&section["extraEnvs"]).filter(|one| !one["value"].is_null()) {
+        let name = to_text(&variable["name"]);
+        if written.environment.get(&name) != Some(&to_text(&variable["value"])) {
+            missing.push(format!(
+                "the declared value of the environment variable {name}"
+            ));
+        }
+    }
+    for volume in items(&section["extraVolumes"]) {
+        let [from, to] = ["hostPath", "mountPath"].map(|key| to_text(&volume[key]));
+        if (written.host_path(&to)).is_none_or(|path| Path::new(&path) != Path::new(&from)) {
+            missing.push(format!("a mount of {from} at {to}"));
+        }
+    }
+    missing
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::configuration::pod::read_config;
+
+    #[test]
+    fn component_needs_the_declared_flags_variables_and_mounts() {
+        let section = json!({
+            "extraArgs": [{ "name": "v", "value": "4" }],
+            "extraEnvs": [{ "name": "A", "value": "secret" }],
+            "extraVolumes": [{ "name": "v", "hostPath": "/a/", "mountPath": "/b" }],
+        });
+        let container = json!({ "command": ["etcd", "--v=4"], "env": section["extraEnvs"], "volumeMounts": [{ "name": "v", "mountPath": "/b" }] });
+        let pod = json!({ "spec": { "containers": [container], "volumes": [{ "name": "v", "hostPath": { "path": "/a" } }] } });
+        let (config, empty) = (
+            read_config(&pod, ComponentKind::Etcd),
+            ComponentConfig::default(),
+        );
+        assert!(find_missing(&section, &config, &config).is_empty());
+        let missing = find_missing(&section, &empty, &empty);
+        assert!(
+            missing.len() == 3 && !missing.concat().contains("secret"),
+            "{missing:?}"
+        );
+    }
 }

@@ -65,10 +65,7 @@ pub(crate) fn group_by_text<'a>(all: impl IntoIterator<Item = (&'a str, String)>
     for (host, text) in all {
         hosts.entry(text).or_default().push(host);
     }
-    let line = |(text, hosts): (String, Vec<&str>)| match hosts.len() {
-        0..=5 => format!("{}: {text}", hosts.join(", ")),
-        count => format!("{} and {} more: {text}", hosts[0], count - 1),
-    };
+    let line = |(text, hosts): (String, Vec<&str>)| format!("{}: {text}", hosts.join(", "));
     hosts.into_iter().map(line).collect()
 }
 

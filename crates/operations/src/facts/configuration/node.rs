@@ -13,6 +13,7 @@ use crate::facts::host::has_path;
 use crate::facts::settings::{self, SettingDifference, items, to_text};
 use crate::facts::spec::ClusterSpec;
 use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
@@ -66,6 +67,22 @@ fn reads_file(config: &ComponentConfig, kind: ComponentKind, path: &str) -> bool
             Path::new(path).starts_with(outside)
                 && (kind == ComponentKind::ApiServer || outside != KUBEADM_PKI)
         })
+}
+
+/// Those of the list `names` that the certificate at `path` lacks.
+pub(super) async fn find_missing_names(
+    remote: &RemoteHost,
+    path: &str,
+    names: &Json,
+) -> Result<Vec<String>, StepFailure> {
+    let pem = remote.read(path).await;
+    let pem = pem.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+    let certificate = pem.and_then(|pem| CertificateInfo::read(pem.expose()));
+    let lacks = |name: &String| {
+        (certificate.as_ref())
+            .is_some_and(|own| !own.covers_host(name) && !own.sans.contains(&format!("DNS:{name}")))
+    };
+    Ok(items(names).map(to_text).filter(lacks).collect())
 }
 
 impl NodeSettings {
@@ -202,15 +219,7 @@ impl NodeSettings {
             && !names.is_null()
             && let Some(path) = pod::find_certificate(&component.desired)
         {
-            let pem = installed.remote.read(&path).await;
-            let pem = pem.map_err(|error| StepFailure::from_host_io(&self.host, error))?;
-            let certificate = pem.and_then(|pem| CertificateInfo::read(pem.expose()));
-            let lacks = |name: &String| {
-                certificate.as_ref().is_some_and(|own| {
-                    !own.covers_host(name) && !own.sans.contains(&format!("DNS:{name}"))
-                })
-            };
-            self.missing_names = items(names).map(to_text).filter(lacks).collect();
+            self.missing_names = find_missing_names(&installed.remote, &path, names).await?;
         }
         Ok(())
     }
