@@ -135,7 +135,19 @@ pub(crate) fn refuse_change(change: &SettingChange, desired: &ComponentConfig) -
             format!("the other API servers couldn't read what the first one writes; set `{ENCRYPT}: true` instead")
         }
         encryption::FLAG => "the Secrets in etcd can be read only with that file's keys; declare the flag and the volume that the node has".to_owned(),
-        "service-account-issuer" | "service-account-key-file" | "api-audiences"
+        "api-audiences" => {
+            // Without the flag, the issuers are the audiences. A token needs one that is left.
+            let issuers = desired.flags.iter().filter(|(name, _)| name == "service-account-issuer");
+            let issuers = Json::from_iter(issuers.map(|(_, value)| value.as_str()));
+            let [old, new] = [from, to].map(|lists| if lists.is_null() { &issuers } else { lists });
+            let old = Vec::from_iter(items(old).filter_map(Json::as_str).flat_map(|list| list.split(',')));
+            let first = old.first()?;
+            if old.iter().any(|audience| has_word(new, audience)) {
+                return None;
+            }
+            format!("the tokens of all pods would be refused; keep {first} in the list")
+        }
+        "service-account-issuer" | "service-account-key-file"
             if items(from).any(|old| items(to).all(|new| new != old)) =>
         {
             "the tokens of all pods would be refused; declare the flag twice, with the new value first".to_owned()
@@ -245,11 +257,19 @@ mod tests {
                 json!([encryption::OWN_FILE]),
                 false,
             ),
+            ("api-audiences", Json::Null, json!(["b"]), true),
+            ("api-audiences", Json::Null, json!(["b,a"]), false),
+            ("api-audiences", json!(["b"]), json!(["b,c"]), false),
+            ("api-audiences", json!(["b"]), Json::Null, true),
             ("secure-port", json!(["6443"]), json!(["443"]), true),
             ("v", json!(["2"]), Json::Null, false),
         ] {
             let change = change(ComponentKind::ApiServer, &format!("flag.{flag}"), from, to);
-            let why = refuse_change(&change, &ComponentConfig::default());
+            let desired = ComponentConfig {
+                flags: vec![("service-account-issuer".to_owned(), "a".to_owned())],
+                ..ComponentConfig::default()
+            };
+            let why = refuse_change(&change, &desired);
             assert_eq!(why.is_some(), is_refused, "{change:?}");
         }
     }
