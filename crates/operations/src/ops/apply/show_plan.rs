@@ -8,6 +8,7 @@ use super::{collect_facts, leaving_hosts, plan};
 use crate::engine::StepFailure;
 use crate::engine::report::OperationStop;
 use crate::facts::recent_backup;
+use crate::ops::upgrade::EDITS_IN_THE_WAY;
 use kopsrun_journal::RunEnd;
 use std::sync::OnceLock;
 
@@ -98,7 +99,7 @@ impl ApplyContext {
                     let own = own.iter().filter(|note| !is_void(note));
                     notes.extend(own.map(|note| format!("{title}: {note}")));
                 }
-                Err(why) if follows_join || follows_plane || follows_settings || index > 0 && facts.is_unsettled() => notes.push(format!(
+                Err(why) if follows_join || follows_plane || follows_settings && why.message.contains(EDITS_IN_THE_WAY) || index > 0 && facts.is_unsettled() => notes.push(format!(
                     "{title}: not possible yet, and checked again after the steps before it: {why}"
                 )),
                 Err(why) => return Err(why.into()),

@@ -16,6 +16,9 @@ use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MOST_SHOWN: usize = 30;
+/// The one refusal that `apply` may lift before it upgrades: by making the edits part of the settings.
+pub(crate) const EDITS_IN_THE_WAY: &str =
+    "kubeadm would undo changes that were made by hand on the nodes";
 
 /// What kubeadm will write.
 #[derive(Default)]
@@ -120,7 +123,7 @@ pub(super) async fn check(
         lines.extend(advise_keeping(
             nodes().map(|(host, node)| (host, &*node.edits)),
         ));
-        let message = "kubeadm would undo changes that were made by hand on the nodes".to_owned();
+        let message = EDITS_IN_THE_WAY.to_owned();
         return Err(StepFailure {
             message,
             hints: lines,

@@ -19,6 +19,7 @@ mod version_skew;
 #[cfg(test)]
 mod whole_plan_tests;
 
+pub(crate) use hand_edits::EDITS_IN_THE_WAY;
 pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub(crate) use version_skew::is_supported_skew;
 
