@@ -22,7 +22,7 @@ pub(in crate::ops::restore_etcd) struct KeyAddition {
     content: EncryptionFile,
 }
 
-/// Also returns notes for the plan. A node that can't be read is left out: nothing here may keep a restore from running.
+/// Also returns notes for the plan. A node that can't be read is named and left out: nothing here may keep a restore from running.
 pub(in crate::ops::restore_etcd) async fn find_additions(
     site: &ClusterSite,
     (set, snapshot): (&BackupSet, &Path),
@@ -32,14 +32,21 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
     let reads = remotes
         .into_iter()
         .filter(|remote| planes.contains(&remote.name))
-        .map(NodeEncryption::read);
-    let mut nodes = Vec::from_iter(join_all(reads).await.into_iter().flatten());
-    nodes.retain(|node| node.file.is_some());
+        .map(async |remote| (remote.name.clone(), NodeEncryption::read(remote).await));
+    let (mut nodes, mut notes) = (Vec::new(), Vec::new());
+    for (host, found) in join_all(reads).await {
+        match found {
+            Ok(node) => nodes.extend(node.file.is_some().then_some(node)),
+            Err(why) => notes.push(format!(
+                "the API server on {host} gets no encryption keys that it may lack: {why}"
+            )),
+        }
+    }
     let Some(used) = (!nodes.is_empty())
         .then(|| count_encrypted(snapshot).ok())
         .flatten()
     else {
-        return Default::default();
+        return (Vec::new(), notes);
     };
     let of_set = read_set_encryption(site, set).await.ok().flatten();
     let of_set = of_set
@@ -56,7 +63,7 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
     let lost = used
         .keys()
         .filter(|id| needed.iter().all(|key| key.id() != **id));
-    let mut notes = Vec::from_iter(lost.map(|id| {
+    notes.extend(lost.map(|id| {
         format!("neither the set nor a node has the key {}: objects that are encrypted with it can't be read after the restore", describe_key(Some(id)))
     }));
     let secrets = set
