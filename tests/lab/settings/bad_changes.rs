@@ -18,6 +18,7 @@ fn api_server(flag: &str) -> Value {
 /// The variables, what stops them, and a part of the reason.
 fn list_changes() -> Vec<(Value, &'static str, &'static str)> {
     vec![
+        // https://github.com/kubernetes/kops/issues/15489
         (
             api_server("audit-policy-file=/srv/policy.yaml"),
             PLAN,
@@ -44,6 +45,7 @@ fn list_changes() -> Vec<(Value, &'static str, &'static str)> {
             TRIAL,
             "kubelets would be locked out",
         ),
+        // https://github.com/kubermatic/kubermatic/pull/11836
         (
             api_server("enable-admission-plugins=NodeRestriction,PodSecurityPolicy"),
             TRIAL,

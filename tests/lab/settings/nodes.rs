@@ -20,25 +20,53 @@ fn one_control_plane_node_recovers_by_itself_and_passes_the_cis_benchmark() {
     let cluster = machines.into_cluster();
     the_api_returns_without_the_controller(&cluster);
     kube_proxy_and_add_ons_are_changed_or_rolled_back(&cluster);
+    a_node_is_drained_for_fewer_pods(&cluster);
     the_example_for_the_benchmark_is_applied(&cluster.0);
     ClusterCheck::new(&cluster, &NODES[..1], &NODES).assert_healthy("new settings");
 }
 
 fn the_api_returns_without_the_controller(cluster: &KubeCluster) {
     let lab = &cluster.0;
-    declare(lab, &with_flags("apiServer", &["no-such-flag=1"]));
     let has_flag = || lab.sh("node1", &format!("grep -c no-such-flag {API_SERVER} || :")) != "0";
-    let mut controller = lab.start(&[&APPLY[..], &["--without-trial"]].concat());
-    cluster.until("the manifest has the flag", has_flag);
-    controller.kill().expect("SIGKILL");
-    controller.wait().expect("it ends");
-    cluster.until("the API server is down", || {
-        lab.attempt(&["kubectl", "get", "--raw", "/readyz"]).code != 0
-    });
-    cluster.until("the old manifest is back", || !has_flag());
-    cluster.kubectl(&["get", "--raw", "/readyz"]);
-    declare(lab, &json!({}));
-    assert_in_line(lab);
+    for loses_power in [false, true] {
+        declare(lab, &with_flags("apiServer", &["no-such-flag=1"]));
+        let mut controller = lab.start(&[&APPLY[..], &["--without-trial"]].concat());
+        cluster.until("the manifest has the flag", has_flag);
+        controller.kill().expect("SIGKILL");
+        controller.wait().expect("it ends");
+        cluster.until("the API server is down", || {
+            lab.attempt(&["kubectl", "get", "--raw", "/readyz"]).code != 0
+        });
+        if loses_power {
+            lab.run(&["kill", "node1"]);
+            lab.run(&["on", "node1"]);
+            assert!(has_flag(), "the old manifest was back before the reboot");
+        }
+        cluster.until("the old manifest is back", || !has_flag());
+        cluster.kubectl(&["get", "--raw", "/readyz"]);
+        declare(lab, &json!({}));
+        assert_in_line(lab);
+    }
+}
+
+fn a_node_is_drained_for_fewer_pods(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    let own = lab.write(
+        "host_vars/node4/kubelet.yml",
+        "kubelet_configuration: {maxPods: 50}",
+    );
+    // It is the only worker node.
+    apply(lab, &["--allow-downtime"]).says(0, &["cordon", "drain", MATCHES]);
+    let capacity = [
+        "get",
+        "node",
+        "node4",
+        "-o",
+        "jsonpath={.status.capacity.pods}",
+    ];
+    assert_eq!(cluster.kubectl(&capacity), "50");
+    assert!(!cluster.cordoned("node4"));
+    fs::remove_file(own).expect("removed");
 }
 
 /// A mapping in the inventory takes the place of the lab's, which has what its hosts need.
