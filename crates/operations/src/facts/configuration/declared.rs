@@ -5,7 +5,9 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::spec::ClusterSpec;
 use kopsrun_backup::clean_path;
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_cluster::machine::layout::{ENCRYPTION_DIR, KUBEADM_PATCHES, MANIFESTS};
+use kopsrun_cluster::machine::layout::{
+    self, ENCRYPTION_DIR, KUBEADM_PATCHES, KUBEADM_PKI, MANIFESTS,
+};
 use kopsrun_safe_types::secret::Secret;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
@@ -27,6 +29,34 @@ const VARIABLES: [&str; 7] = [
 ];
 /// kubeadm's name for the kubelet as the target of a patch.
 const KUBELET_TARGET: &str = "kubeletconfiguration";
+/// Beginnings of the names that kubeadm has in its directory of certificates.
+const PKI_NAMES: [&str; 8] = [
+    "apiserver.",
+    "apiserver-etcd-client.",
+    "apiserver-kubelet-client.",
+    "ca.",
+    "etcd/",
+    "front-proxy-ca.",
+    "front-proxy-client.",
+    "sa.",
+];
+const KUBECONFIGS: [&str; 3] = [
+    layout::CONTROLLER_MANAGER_KUBECONFIG,
+    layout::KUBELET_KUBECONFIG,
+    layout::SCHEDULER_KUBECONFIG,
+];
+/// <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#eviction-signals>
+const EVICTION_SIGNALS: [&str; 9] = [
+    "allocatableMemory.available",
+    "containerfs.available",
+    "containerfs.inodesFree",
+    "imagefs.available",
+    "imagefs.inodesFree",
+    "memory.available",
+    "nodefs.available",
+    "nodefs.inodesFree",
+    "pid.available",
+];
 /// Larger files are left out where a host's files are read.
 const LARGEST_FILE: usize = 512 << 10;
 
@@ -75,16 +105,20 @@ fn is_misspelling(name: &str, known: &str) -> bool {
 }
 
 /// # Errors
-/// A variable of the host has nearly the name of one that kopsrun reads, and that one is not set.
+/// A variable of the host has nearly the name of one that kopsrun reads.
 pub(crate) fn check_variable_names(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
     let Ok(all) = site.inventory.vars(host) else {
         return Ok(());
     };
     for name in all.keys().map(|name| &**name) {
-        let is_meant = |known: &&str| !all.contains_key(*known) && is_misspelling(name, known);
-        if let Some(meant) = VARIABLES.into_iter().find(is_meant) {
+        if let Some(meant) = VARIABLES
+            .into_iter()
+            .find(|known| is_misspelling(name, known))
+        {
             let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
-            return Err(StepFailure::new(why).hint(format!("did you mean {meant}?")));
+            return Err(StepFailure::new(why)
+                .hint(format!("did you mean {meant}?"))
+                .hint("if it is a variable of your own, give it another name"));
         }
     }
     Ok(())
@@ -136,6 +170,29 @@ fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailu
     Ok((path, format!("{}\n", entry["patch"])))
 }
 
+/// With a new CA or service account key the API server works for its own node, and for nobody else.
+fn is_of_kubeadm(path: &str) -> bool {
+    let name = path
+        .strip_prefix(KUBEADM_PKI)
+        .and_then(|rest| rest.strip_prefix('/'));
+    name.is_some_and(|name| PKI_NAMES.iter().any(|start| name.starts_with(start)))
+        || KUBECONFIGS.contains(&path)
+}
+
+/// kubeadm takes any name there, and the kubelet then doesn't start.
+fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
+    let lists = kubelet.as_object().into_iter().flatten();
+    for (name, signals) in
+        lists.filter(|(name, value)| name.starts_with("eviction") && value.is_object())
+    {
+        check_keys(signals, &EVICTION_SIGNALS).map_err(|why| StepFailure {
+            message: format!("`{KUBELET}`: {name}: {why}"),
+            ..why
+        })?;
+    }
+    Ok(())
+}
+
 /// The keys are those of Ansible's `copy`. `dir`: where a relative `src` begins.
 fn parse_file(entry: &Json, dir: &Path) -> Result<DeclaredFile, StepFailure> {
     check_keys(entry, &["dest", "src", "content"])?;
@@ -145,6 +202,12 @@ fn parse_file(entry: &Json, dir: &Path) -> Result<DeclaredFile, StepFailure> {
     let mut taken = [MANIFESTS, KUBEADM_PATCHES, ENCRYPTION_DIR].into_iter();
     if let Some(taken) = taken.find(|taken| Path::new(&path).starts_with(taken)) {
         return Err(StepFailure::new(format!("`dest` must be outside {taken}")));
+    }
+    if is_of_kubeadm(&path) {
+        return Err(StepFailure::new(format!(
+            "{path} is one of the cluster's own keys, certificates and kubeconfigs"
+        ))
+        .hint("give the file another `dest`, and name that in the flag"));
     }
     let content = match (&entry["src"], &entry["content"]) {
         // Our own path, or the operator's.
@@ -181,7 +244,9 @@ impl DeclaredNodeFiles {
             }
         };
         let mut found = Self::default();
-        match (site.value)(host, KUBELET)?.unwrap_or_default() {
+        let kubelet = (site.value)(host, KUBELET)?.unwrap_or_default();
+        check_eviction_signals(&kubelet)?;
+        match kubelet {
             own if own.is_null() || own == json!({}) || own == spec.kubelet_overrides => {}
             own if own.is_object() => {
                 let path = format!("{KUBEADM_PATCHES}/{KUBELET_TARGET}000+merge.json");
@@ -249,6 +314,17 @@ mod tests {
     }
 
     #[test]
+    fn misspelt_eviction_signal_gets_a_suggestion() {
+        let check = |signal: &str| {
+            check_eviction_signals(
+                &json!({ "evictionHard": { signal: "1" }, "evictionMaxPodGracePeriod": 1 }),
+            )
+        };
+        assert!(check("memory.available").is_ok());
+        assert!(explain(check("memory.availble")).contains("did you mean memory.available"));
+    }
+
+    #[test]
     fn patch_gets_a_file_name_that_kubeadm_reads() {
         let patch = json!({ "target": "kube-scheduler", "patch": { "spec": {} } });
         let (path, _) = parse_patch(1, &patch).expect("a patch");
@@ -275,6 +351,10 @@ mod tests {
             (
                 json!({ "dest": "/etc/kubernetes/a/../manifests/a", "content": "" }),
                 "must be outside",
+            ),
+            (
+                json!({ "dest": "/etc/kubernetes/pki/ca.key", "content": "" }),
+                "own keys",
             ),
             (json!({ "dest": "a", "content": "" }), "absolute"),
             (json!({ "dest": "/a", "src": "a", "content": "" }), "either"),
