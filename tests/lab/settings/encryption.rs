@@ -81,6 +81,21 @@ fn while_readers_ask(lab: &TestLab, work: impl FnOnce()) {
     });
 }
 
+fn another_key_with_the_same_name_is_found(lab: &TestLab) {
+    let keys = "/etc/kubernetes/encryption/configuration.json";
+    lab.sh(
+        "node2",
+        &format!(
+            "cp -p {keys} /root/keys; sed -i 's/\"secret\": \"..../\"secret\": \"AAAA/' {keys}"
+        ),
+    );
+    let why = ["node2 can't read all that the one on node1 writes"];
+    lab.kopsrun(&["secrets", "status"]).says(2, &why);
+    lab.kopsrun(&["apply", "--plan"]).says(5, &why);
+    lab.kopsrun(&ROTATE).says(5, &why);
+    lab.sh("node2", &format!("cp -p /root/keys {keys}"));
+}
+
 fn count_markers(lab: &TestLab) -> [String; 3] {
     PLANES.map(|host| {
         lab.sh(
@@ -121,6 +136,8 @@ fn secrets_are_encrypted_and_rotated_and_an_older_snapshot_is_restored() {
     lab.succeed(&["secrets", "status"])
         .says(0, &["secretbox:kopsrun-1-"]);
 
+    another_key_with_the_same_name_is_found(lab);
+
     // It has no files, so only the nodes can have its key.
     lab.succeed(&["etcd", "snapshot"]);
     let sets = kopsrun::backup::list(&kopsrun::backup::SetDirectory::in_state(&lab.state()));
@@ -128,10 +145,12 @@ fn secrets_are_encrypted_and_rotated_and_an_older_snapshot_is_restored() {
     while_readers_ask(lab, || {
         // No API server has the new key yet, and the next run must not take the old one for it.
         assert!(lab.kill_at(&ROTATE, ("step_started", "rotate-node1-add", 0)));
+        assert!(lab.kill_at(&ROTATE, ("step_succeeded", "rotate-node1-add", 0)));
+        lab.kopsrun(&["apply", "--plan"])
+            .says(2, &["is not finished"]);
         let mut steps = vec!["rotate-node1-promote"];
         if every_step() {
             steps = vec![
-                "rotate-node1-add",
                 "mark",
                 "backup-keys",
                 "rotate-node1-promote",

@@ -1,6 +1,6 @@
 //! Where kubespray writes the settings, `apply` only reports. Its key is rotated all the same.
 
-use super::{API_SERVER, MATCHES, apply, declare};
+use super::{API_SERVER, MATCHES, apply, assert_in_line, declare};
 use crate::likeness::{SMALL, assert_healthy, start_cluster};
 use crate::machines::kubernetes::KubeCluster;
 use serde_json::json;
@@ -63,6 +63,7 @@ fn differences_are_reported(cluster: &KubeCluster) {
 
 fn key_is_rotated(cluster: &KubeCluster) {
     let lab = &cluster.0;
+    cluster.kubectl(&["create", "secret", "generic", "older", "--from-literal=a=b"]);
     lab.sh("node1", &format!("umask 077; echo '{FIRST_KEY}' >{KEYS}
         sed 's,^    - kube-apiserver$,&\\n    - --encryption-provider-config={KEYS},' {API_SERVER} >/root/new; mv /root/new {API_SERVER}"));
     let flag =
@@ -76,9 +77,21 @@ fn key_is_rotated(cluster: &KubeCluster) {
         assert!(value.contains(text), "{value}");
     };
     prefix("k8s:enc:secretbox:v1:key:");
+    declare(
+        lab,
+        &json!({ "kube_encrypt_secret_data": true, "kube_encryption_resources": ["secrets", "configmaps"], "kube_encryption_algorithm": "aescbc" }),
+    );
+    let reported = [
+        "etcd has Secrets in plain text",
+        "has configmaps, which are not",
+        "is aescbc, but",
+    ];
+    lab.kopsrun(&["apply", "--plan"]).says(2, &reported);
+    declare(lab, &json!({ "kube_encrypt_secret_data": true }));
     lab.succeed(&["secrets", "rotate", "--yes", "--soak=1s"])
         .says(0, &["kubespray may overwrite the file"]);
     prefix("k8s:enc:secretbox:v1:kopsrun-1-");
     let read = ["get", "secret", "card", "-o=jsonpath={.data.a}"];
     assert_eq!(cluster.kubectl(&read), "Yg==");
+    assert_in_line(lab);
 }

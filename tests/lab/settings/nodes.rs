@@ -22,28 +22,28 @@ fn one_control_plane_node_recovers_by_itself_and_passes_the_cis_benchmark() {
     kube_proxy_and_add_ons_are_changed_or_rolled_back(&cluster);
     a_node_is_drained_for_fewer_pods(&cluster);
     the_example_for_the_benchmark_is_applied(&cluster.0);
+    what_runs_counts_and_not_only_the_files(&cluster.0);
     ClusterCheck::new(&cluster, &NODES[..1], &NODES).assert_healthy("new settings");
 }
 
 fn the_api_returns_without_the_controller(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let has_flag = || lab.sh("node1", &format!("grep -c no-such-flag {API_SERVER} || :")) != "0";
+    let is_ready = || lab.attempt(&["kubectl", "get", "--raw", "/readyz"]).code == 0;
     for loses_power in [false, true] {
         declare(lab, &with_flags("apiServer", &["no-such-flag=1"]));
         let mut controller = lab.start(&[&APPLY[..], &["--without-trial"]].concat());
         cluster.until("the manifest has the flag", has_flag);
         controller.kill().expect("SIGKILL");
         controller.wait().expect("it ends");
-        cluster.until("the API server is down", || {
-            lab.attempt(&["kubectl", "get", "--raw", "/readyz"]).code != 0
-        });
+        cluster.until("the API server is down", || !is_ready());
         if loses_power {
             lab.run(&["kill", "node1"]);
             lab.run(&["on", "node1"]);
             assert!(has_flag(), "the old manifest was back before the reboot");
         }
         cluster.until("the old manifest is back", || !has_flag());
-        cluster.kubectl(&["get", "--raw", "/readyz"]);
+        cluster.until("the API server is back", is_ready);
         declare(lab, &json!({}));
         assert_in_line(lab);
     }
@@ -143,5 +143,41 @@ fn the_example_for_the_benchmark_is_applied(lab: &TestLab) {
         "/api/v1/nodes/node4/proxy/configz",
     ]);
     assert!(kubelet.contains(r#""podPidsLimit":4096"#), "{kubelet}");
+    assert_in_line(lab);
+}
+
+/// After the example for the benchmark.
+fn what_runs_counts_and_not_only_the_files(lab: &TestLab) {
+    let flags = "/var/lib/kubelet/kubeadm-flags.env";
+    lab.sh("node4", &format!("cp {flags} /root/flags; sed -i 's/ARGS=\"/&--pod-max-pids=99 /' {flags}; systemctl restart kubelet"));
+    lab.patiently(&[
+        "kubectl",
+        "get",
+        "--raw",
+        "/api/v1/nodes/node4/proxy/configz",
+    ]);
+    let keys = "/etc/kubernetes/encryption/configuration.json";
+    lab.sh(
+        "node1",
+        &format!("chmod o+r {keys}; cp -p {keys} /root/keys; touch {keys}"),
+    );
+    let faults = [
+        "node1: every user may read the keys",
+        &format!("node1: kube-apiserver was started before {keys} last changed"),
+    ];
+    lab.kopsrun(&["secrets", "status"]).says(2, &faults);
+    lab.kopsrun(&["apply", "--plan"])
+        .says(2, &faults)
+        .says(2, &["node4: the kubelet runs with podPidsLimit: 99"]);
+    lab.sh(
+        "node4",
+        &format!("cp /root/flags {flags}; systemctl restart kubelet"),
+    );
+    lab.sh("node1", &format!("touch -r /root/keys {keys}; chmod o-r {keys}; touch /etc/kubernetes/policies/admission.yaml"));
+    let differences = [
+        "kube-apiserver was started before /etc/kubernetes/policies/admission.yaml",
+        MATCHES,
+    ];
+    apply(lab, &["--without-trial"]).says(0, &differences);
     assert_in_line(lab);
 }

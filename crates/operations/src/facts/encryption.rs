@@ -4,7 +4,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups, host_files};
-use crate::facts::machine::read_machine;
+use crate::facts::machine::{has_changed_since_start, read_machine};
 use crate::facts::settings::parse_document;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use constcat::concat;
@@ -276,6 +276,8 @@ pub(crate) struct NodeEncryption {
     /// None: its API server has no encryption configuration.
     pub(crate) file: Option<InstalledKeys>,
     pub(crate) retired: Option<InstalledKeys>,
+    /// False: the file is newer than the API server, which doesn't watch it.
+    pub(crate) is_loaded: bool,
 }
 
 pub(crate) struct InstalledKeys {
@@ -317,9 +319,9 @@ impl NodeEncryption {
     /// The host can't be read, or the file that its API server names is missing or broken.
     pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
         let machine = read_machine(&remote).await?;
-        let api_server = machine.component(ComponentKind::ApiServer);
-        let api_server = api_server.map(|one| one.config.clone()).unwrap_or_default();
-        let (mut file, mut retired) = (None, None);
+        let state = machine.component(ComponentKind::ApiServer);
+        let api_server = state.map(|one| one.config.clone()).unwrap_or_default();
+        let (mut file, mut retired, mut is_loaded) = (None, None, true);
         if let Some(named) = api_server.flag(FLAG) {
             let path = find_file(&api_server).unwrap_or_else(|| named.to_owned());
             (file, retired) =
@@ -328,12 +330,15 @@ impl NodeEncryption {
                 return Err(StepFailure::new(format!("{}: the API server's encryption configuration {path} is missing", remote.name))
                     .hint("copy it from another control-plane node, or from a backup set: kopsrun restore certs"));
             }
+            is_loaded = api_server.flag(&format!("{FLAG}-automatic-reload")) == Some("true")
+                || !has_changed_since_start(&remote, state, &path).await?;
         }
         Ok(Self {
             remote,
             api_server,
             file,
             retired,
+            is_loaded,
         })
     }
 

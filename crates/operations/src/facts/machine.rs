@@ -2,6 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
+use jiff::Timestamp;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::{clean_path, paths_of_flag};
 use kopsrun_cluster::RemoteHost;
@@ -11,9 +12,25 @@ use kopsrun_cluster::machine::{
 use std::collections::BTreeSet;
 use std::path::Path;
 
+/// In seconds. Times of files and processes are known to about one.
+pub(crate) const TIME_BLUR: i64 = 2;
+
 pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
     let machine = MachineModel::read(remote).await;
     machine.map_err(|error| StepFailure::from_host_io(&remote.name, error))
+}
+
+/// The component's process is older than the file, so it may still use what was in it before. A time in the future says nothing.
+pub(crate) async fn has_changed_since_start(
+    remote: &RemoteHost,
+    component: Option<&ComponentState>,
+    path: &str,
+) -> Result<bool, StepFailure> {
+    let Some(process) = component.and_then(|one| one.process.as_ref()) else {
+        return Ok(false);
+    };
+    let since = process.started.saturating_add(TIME_BLUR + 1)..=Timestamp::now().as_second();
+    Ok((remote.stat(path).await?).is_some_and(|file| since.contains(&(file.mtime as i64))))
 }
 
 /// # Errors

@@ -11,6 +11,7 @@ pub(crate) mod control_plane;
 pub mod controllers;
 pub(crate) mod copy_binary;
 pub(crate) mod encryption;
+pub(crate) mod encryption_faults;
 pub mod etcd;
 pub(crate) mod host;
 pub mod kubelet;

@@ -2,7 +2,9 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::facts::encryption::{self, NodeEncryption, REGISTRY, SECRETS, describe_key};
+use crate::facts::configuration::group_by_text;
+use crate::facts::encryption::{NodeEncryption, REGISTRY, SECRETS, describe_key};
+use crate::facts::encryption_faults;
 use crate::facts::etcd::status;
 use crate::wording::count_of;
 use indexmap::IndexSet;
@@ -83,12 +85,21 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailur
         api_servers: nodes.iter().map(list_keys).collect(),
         problems: Vec::new(),
     };
-    found.problems = found.list_problems(encryption::is_rotation_begun(&etcd).await?);
+    let disagreement = encryption_faults::check_nodes(&nodes).err();
+    found
+        .problems
+        .extend(disagreement.map(|why| format!("{why}; {}", why.hints.join("; "))));
+    let faults = encryption_faults::list_file_faults(&nodes);
+    found.problems.extend(group_by_text(
+        faults.iter().map(|(host, text)| (&**host, text.clone())),
+    ));
+    let is_unfinished = encryption_faults::is_rotation_unfinished(&nodes, &etcd).await?;
+    found.problems.extend(found.list_problems(is_unfinished));
     Ok(found)
 }
 
 impl SecretsStatus {
-    fn list_problems(&self, is_marked: bool) -> Vec<String> {
+    fn list_problems(&self, is_unfinished: bool) -> Vec<String> {
         let mut problems = Vec::new();
         for server in &self.api_servers {
             for StoredValues {
@@ -111,7 +122,7 @@ impl SecretsStatus {
             IndexSet::<&String>::from_iter(self.api_servers.iter().map(|server| &server.keys[0]));
         let plain = describe_key(None);
         let is_stale = |one: &StoredValues| one.resource == SECRETS && !writers.contains(&one.key);
-        if is_marked || writers.len() > 1 {
+        if is_unfinished || writers.len() > 1 {
             problems.push(
                 "a rotation is not finished; to finish it: kopsrun secrets rotate".to_owned(),
             );

@@ -2,6 +2,7 @@
 
 use super::documents::{SettingDocuments, merge_settings, section_name};
 use super::node::find_missing_names;
+use super::running_kubelet;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::machine::read_machine;
@@ -43,10 +44,7 @@ pub(super) async fn compare_host(
             texts.extend(names.iter().map(describe));
         }
     }
-    let state = machine.component(ComponentKind::Kubelet);
-    let text = state.and_then(|one| one.file(one.config_file.as_ref()?));
-    let live = text.and_then(|text| settings::parse_document(text.as_bytes()));
-    let live = live.unwrap_or_else(|| json!({}));
+    let live = running_kubelet::read_file(&machine);
     let found = settings::compare_documents(&live, &merge_settings(&live, &Json::Null, &kubelet));
     texts.extend(
         found

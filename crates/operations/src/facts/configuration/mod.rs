@@ -12,6 +12,7 @@ pub(crate) mod kubeadm;
 pub(crate) mod node;
 pub(crate) mod pod;
 pub(crate) mod rules;
+pub(crate) mod running_kubelet;
 pub(crate) mod update;
 
 use crate::engine::StepFailure;

@@ -10,6 +10,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::encryption;
 use crate::facts::host::has_path;
+use crate::facts::machine::{has_changed_since_start, read_machine};
 use crate::facts::settings::{self, SettingDifference, items, to_text};
 use crate::facts::spec::ClusterSpec;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -52,6 +53,8 @@ pub(crate) struct NodeSettings {
     pub(crate) desired: BTreeMap<ComponentKind, Json>,
     /// What the API server's certificate lacks.
     pub(crate) missing_names: Vec<String>,
+    /// Declared files that are newer than the process of a component.
+    pub(crate) unloaded_files: Vec<(ComponentKind, String)>,
 }
 
 /// The directory of kubeadm's certificates is mounted for two components, so there only a flag shows which one reads a file.
@@ -123,6 +126,7 @@ impl NodeSettings {
                     )));
                 }
             };
+            node.find_unloaded_files(&installed, &declared).await?;
             node.check_files(&installed, &compared, &mut declared);
             for component in compared {
                 node.read_needs(all, &installed, &declared, &component)
@@ -140,6 +144,30 @@ impl NodeSettings {
                 .push("the kubelet doesn't have kubeadm's configuration file".to_owned()),
         }
         Ok(node)
+    }
+
+    /// Another tool may have written the declared content already. A token that was removed from a file works until the restart.
+    async fn find_unloaded_files(
+        &mut self,
+        installed: &InstalledSettings,
+        declared: &DeclaredNodeFiles,
+    ) -> Result<(), StepFailure> {
+        if declared.files.is_empty() {
+            return Ok(());
+        }
+        let machine = read_machine(&installed.remote).await?;
+        for kind in ComponentKind::CONTROL_PLANE {
+            let config = pod::read_config(installed.document(kind), kind);
+            for DeclaredFile { path, .. } in &declared.files {
+                if reads_file(&config, kind, path)
+                    && has_changed_since_start(&installed.remote, machine.component(kind), path)
+                        .await?
+                {
+                    self.unloaded_files.push((kind, path.clone()));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Also adds the first encryption configuration. It has no key: `ops::rotate_secrets` brings that in the safe order.
@@ -265,6 +293,11 @@ impl NodeSettings {
                 };
                 texts.push(format!("{program} has {state} {}", file.path));
                 files.push(file);
+            } else if self.unloaded_files.contains(&(kind, file.path.clone())) {
+                texts.push(format!(
+                    "{program} was started before {} last changed",
+                    file.path
+                ));
             }
         }
         if kind == ComponentKind::ApiServer {

@@ -4,7 +4,7 @@ use super::changes::SettingChange;
 use super::declared::ENCRYPT;
 use super::documents::DocumentKind;
 use crate::facts::encryption;
-use crate::facts::settings::{SettingDifference, items};
+use crate::facts::settings::{SettingDifference, items, to_text};
 use kopsrun_backup::paths_of_flag;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use serde_json::Value as Json;
@@ -194,6 +194,23 @@ pub(crate) fn find_unmounted(live: &ComponentConfig, desired: &ComponentConfig) 
     paths.into_iter().map(describe).collect()
 }
 
+/// The kubelet's flag for this setting, if it has one. Feature gates of both places are merged.
+pub(crate) fn find_overriding_flag<'a>(
+    change: &SettingChange,
+    config: &'a ComponentConfig,
+) -> Option<&'a str> {
+    let SettingDifference { path, to, .. } = &change.setting;
+    let is_same = |(flag, value): &&(String, String)| {
+        flag != "feature-gates"
+            && flag.replace('-', "").eq_ignore_ascii_case(&path[0])
+            && *value != to_text(to)
+    };
+    let found = config.flags.iter().find(is_same);
+    found
+        .filter(|_| change.kind == ComponentKind::Kubelet && !to.is_null())
+        .map(|flag| flag.0.as_str())
+}
+
 pub(crate) fn resets_resource_managers(change: &SettingChange) -> bool {
     RESOURCE_MANAGERS.contains(&change.setting.path[0].as_str())
 }
@@ -292,6 +309,28 @@ mod tests {
                 "{path}"
             );
         }
+    }
+
+    #[test]
+    fn flag_of_the_kubelet_wins_over_its_setting() {
+        let config = ComponentConfig {
+            flags: vec![("max-pods".to_owned(), "50".to_owned())],
+            ..ComponentConfig::default()
+        };
+        let find = |path, to| {
+            find_overriding_flag(
+                &change(ComponentKind::Kubelet, path, Json::Null, json!(to)),
+                &config,
+            )
+        };
+        assert_eq!(
+            [
+                find("maxPods", 200),
+                find("maxPods", 50),
+                find("podsPerCore", 9)
+            ],
+            [Some("max-pods"), None, None]
+        );
     }
 
     #[test]

@@ -6,10 +6,12 @@ use super::facts::{DeclaredHost, MachineFinding, SettingsFindings};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::configuration::declared::{DeclaredNodeFiles, ENCRYPT};
-use crate::facts::configuration::{CLUSTER, SettingsDrift};
-use crate::facts::encryption::{self, NodeEncryption};
+use crate::facts::configuration::{CLUSTER, SettingsDrift, group_by_text, running_kubelet};
+use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
 use crate::facts::etcd::status;
+use crate::facts::settings::{items, to_text};
 use crate::facts::spec::ClusterSpec;
+use crate::facts::{encryption_faults, node};
 use futures::future::try_join_all;
 use kopsrun_cluster::kube::KubeClient;
 
@@ -41,12 +43,11 @@ pub(super) async fn read_settings(
         restarts_control_plane: drift.restarts_control_plane(),
         ..SettingsFindings::default()
     };
-    let mut add = |kind, (host, text)| found.differences.push(HostDifference { host, kind, text });
     for one in drift.differences {
-        add(DifferenceKind::Configure, one);
+        found.add(DifferenceKind::Configure, one);
     }
     for one in drift.reported {
-        add(DifferenceKind::Manual, one);
+        found.add(DifferenceKind::Manual, one);
     }
     // A new node is made like another one, which may have other patches.
     for host in usable().filter(|host| host.node.is_none() && drift.foreign_owner.is_none()) {
@@ -56,7 +57,7 @@ pub(super) async fn read_settings(
                 .patches
                 .is_empty()
         {
-            add(
+            found.add(
                 DifferenceKind::Configure,
                 (
                     host.name.clone(),
@@ -65,48 +66,121 @@ pub(super) async fn read_settings(
             );
         }
     }
+    (found.problems, found.notes) = (drift.refusals, drift.notes);
+    compare_kubelets(site, kube, spec, &nodes, &mut found).await?;
     if let Some(wanted) = spec.encrypts_secrets {
         let planes = nodes.iter().filter(|host| spec.is_plane(host));
         let planes = planes.map(async |host| NodeEncryption::read(site.host(host).await?).await);
         let planes = try_join_all(Vec::from_iter(planes)).await?;
-        let at_cluster = |text: &str| (CLUSTER.to_owned(), text.to_owned());
-        let is_ours = drift.foreign_owner.is_none();
-        let kind = if is_ours {
-            DifferenceKind::Encrypt
-        } else {
-            DifferenceKind::Manual
-        };
-        if !wanted && planes.iter().any(NodeEncryption::encrypts_secrets) {
-            add(
-                DifferenceKind::Manual,
-                at_cluster(&format!(
-                    "Secrets are encrypted, and `{ENCRYPT}: false` doesn't turn that off"
-                )),
-            );
-        } else if wanted && !planes.iter().all(NodeEncryption::encrypts_secrets) {
-            add(kind, at_cluster("Secrets are not encrypted"));
-        } else if wanted
-            && is_ours
-            && !options.is_limited
-            && encryption::is_rotation_begun(&status::open(site).await?.0).await?
-        {
-            add(
-                kind,
-                at_cluster("the rotation of the Secrets' key is not finished"),
-            );
+        if wanted && !planes.is_empty() {
+            compare_encryption(site, &planes, drift.foreign_owner.is_none(), &mut found).await?;
+        } else if planes.iter().any(NodeEncryption::encrypts_secrets) {
+            let text =
+                format!("Secrets are encrypted, and `{ENCRYPT}: false` doesn't turn that off");
+            found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
         }
     }
-    (found.problems, found.notes) = (drift.refusals, drift.notes);
-    if options.is_limited
-        && found
-            .differences
-            .iter()
-            .any(|one| one.kind == DifferenceKind::Encrypt)
-    {
+    let mut differences = found.differences.iter();
+    if options.is_limited && differences.any(|one| one.kind == DifferenceKind::Encrypt) {
         found.problems.push(
-            "the encryption of Secrets can't be turned on with --limit: all API servers take part"
+            "the encryption of Secrets can't be turned on or finished with --limit: all API servers take part"
                 .to_owned(),
         );
     }
     Ok(found)
+}
+
+impl SettingsFindings {
+    fn add(&mut self, kind: DifferenceKind, (host, text): (String, String)) {
+        self.differences.push(HostDifference { host, kind, text });
+    }
+}
+
+/// The files may be right, and the kubelets run with other settings.
+async fn compare_kubelets(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    spec: &ClusterSpec,
+    hosts: &[String],
+    found: &mut SettingsFindings,
+) -> Result<(), StepFailure> {
+    let nodes = kube.nodes().await?;
+    let each = hosts.iter().map(async |host| {
+        let name = node::name(node::require_node(site, &nodes, host)?);
+        running_kubelet::compare_with_file(site, kube, spec, (host, name)).await
+    });
+    let mut silent = Vec::new();
+    for (host, settings) in hosts.iter().zip(try_join_all(Vec::from_iter(each)).await?) {
+        let Some(settings) = settings else {
+            silent.push((
+                &**host,
+                "the kubelet can't be asked, so only its file is compared".to_owned(),
+            ));
+            continue;
+        };
+        for setting in settings {
+            let text = format!(
+                "the kubelet runs with {setting}, which its file doesn't have; remove the flag or drop-in that sets it, if there is one, and restart the kubelet"
+            );
+            found.add(DifferenceKind::Manual, (host.clone(), text));
+        }
+    }
+    found.notes.extend(group_by_text(silent));
+    Ok(())
+}
+
+/// `planes` are not empty. `is_ours`: kopsrun writes this cluster's settings.
+async fn compare_encryption(
+    site: &ClusterSite,
+    planes: &[NodeEncryption],
+    is_ours: bool,
+    found: &mut SettingsFindings,
+) -> Result<(), StepFailure> {
+    let disagreement = encryption_faults::check_nodes(planes).err();
+    found
+        .problems
+        .extend(disagreement.map(|why| format!("{why}; {}", why.hints.join("; "))));
+    for fault in encryption_faults::list_file_faults(planes) {
+        found.add(DifferenceKind::Manual, fault);
+    }
+    // Without a key yet, it is the file that a rotation will write.
+    let file = planes
+        .iter()
+        .filter(|node| node.encrypts_secrets())
+        .find_map(|node| node.file.as_ref());
+    let file = file.map_or_else(
+        || EncryptionFile::for_secrets(vec![EncryptionKey::generate(1)]),
+        |file| file.content.clone(),
+    );
+    if let Some(gap) = encryption_faults::find_gap(planes, &status::open(site).await?.0).await? {
+        let kind = if is_ours && !file.has_kms() {
+            DifferenceKind::Encrypt
+        } else {
+            DifferenceKind::Manual
+        };
+        found.add(kind, (CLUSTER.to_owned(), gap.to_owned()));
+    }
+    // kubespray's variables. kopsrun sets neither, so it says where they don't hold.
+    let host = &planes[0].remote.name;
+    let resources = (site.value)(host, "kube_encryption_resources")?.unwrap_or_default();
+    for name in items(&resources).map(to_text) {
+        let mut meant = file.meant_entries().flat_map(|entry| &entry.resources);
+        if !meant.any(|one| *one == name || one.contains('*')) {
+            let text = format!(
+                "`kube_encryption_resources` has {name}, which are not encrypted; kopsrun turns the encryption on only for Secrets"
+            );
+            found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
+        }
+    }
+    if let Some(wanted) = (site.variable)(host, "kube_encryption_algorithm")
+        && let Some(key) = file.meant_entries().find_map(|entry| entry.keys.first())
+        && key.provider != wanted
+    {
+        let text = format!(
+            "`kube_encryption_algorithm` is {wanted}, but the key is for {}; kopsrun makes only keys for secretbox",
+            key.provider
+        );
+        found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
+    }
+    Ok(())
 }

@@ -4,16 +4,13 @@
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::facts::control_plane::API_SERVER;
-use crate::facts::machine::{find_node_kubeconfig, list_named_files, read_machine};
+use crate::facts::machine::{TIME_BLUR, find_node_kubeconfig, list_named_files, read_machine};
 use crate::steps::supervise;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_journal::EventSink;
 use std::time::Duration;
-
-/// Times of files and processes are known to about a second.
-const BLUR: i64 = 2;
 
 /// Which part reads a file of this name; none for those that people and programs of their own use.
 fn reader(path: &str) -> Option<&'static str> {
@@ -70,7 +67,7 @@ pub(super) async fn find_stale_processes(
 fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &[(&str, i64)]) -> bool {
     times
         .iter()
-        .any(|(path, changed)| reads(path) && started <= changed.saturating_add(BLUR))
+        .any(|(path, changed)| reads(path) && started <= changed.saturating_add(TIME_BLUR))
 }
 
 /// The control-plane components that read one of these files.
@@ -102,7 +99,7 @@ pub(super) async fn prepare_restart(
         format!("restarting {}", names.join(", ")),
     );
     // A process that starts now would look older than the files.
-    let pause = Duration::from_secs(BLUR.unsigned_abs() + 2);
+    let pause = Duration::from_secs(TIME_BLUR.unsigned_abs() + 2);
     cx.wait()
         .uninterruptible()
         .begin("the new files to be older than a restart")

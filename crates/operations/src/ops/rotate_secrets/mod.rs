@@ -17,7 +17,7 @@ use crate::facts::encryption::{
     self, EncryptionFile, EncryptionKey, InstalledKeys, NodeEncryption, RETIRED_FILE, ROTATION_MARK,
 };
 use crate::facts::etcd::status;
-use crate::facts::{concurrent_maintenance, node};
+use crate::facts::{concurrent_maintenance, encryption_faults, node};
 use crate::steps::change_settings::{self, prepare_rollout};
 use crate::steps::members;
 use crate::steps::readiness::ReadinessConditions;
@@ -66,6 +66,7 @@ struct RotatedNode {
     target: RollingTarget,
     file: InstalledKeys,
     retired: Option<InstalledKeys>,
+    is_loaded: bool,
 }
 
 impl RotatedNode {
@@ -74,7 +75,8 @@ impl RotatedNode {
         let (mut content, mut found) = (self.file.content.clone(), self.file.found.clone());
         RotationPhase::ALL.map(|phase| {
             let next = phase.advance(&content, key);
-            if next == content {
+            // No API server may write with the key before all have loaded it.
+            if next == content && (self.is_loaded || phase != RotationPhase::Add) {
                 return None;
             }
             let mut files = Vec::new();
@@ -262,9 +264,14 @@ impl Operation for RotateOptions {
             &concurrent_maintenance::find_maintenance(&kube, &all).await?,
             self.rolling.despite_others,
         )?;
+        let planes = NodeEncryption::read_all(site).await?;
+        encryption_faults::check_nodes(&planes)?;
+        if self.only_turns_on && encryption_faults::find_gap(&planes, &etcd).await?.is_none() {
+            return Err(OperationReport::done("Secrets are encrypted already").into());
+        }
         let mut nodes = Vec::new();
-        for found in NodeEncryption::read_all(site).await? {
-            let remote = found.remote.clone();
+        for found in planes {
+            let (remote, is_loaded) = (found.remote.clone(), found.is_loaded);
             let (file, retired) = require_keys(found)?;
             let restart = ComponentUpdate {
                 kind: ComponentKind::ApiServer,
@@ -285,18 +292,11 @@ impl Operation for RotateOptions {
                 target,
                 file,
                 retired,
+                is_loaded,
             });
         }
-        phases::check_agreement(&Vec::from_iter(
-            nodes
-                .iter()
-                .map(|node| (&*node.target.host, &node.file.content)),
-        ))?;
         let files = Vec::from_iter(nodes.iter().map(|node| &node.file.content));
         let is_marked = encryption::is_rotation_begun(&etcd).await?;
-        if self.only_turns_on && !is_marked && files.iter().all(|file| file.encrypts_secrets()) {
-            return Err(OperationReport::done("Secrets are encrypted already").into());
-        }
         let unfinished = phases::find_unfinished(&files, is_marked);
         let meant = files.iter().take(1).flat_map(|file| file.meant_entries());
         let resources = Vec::from_iter(meant.flat_map(|entry| entry.resources.clone()));

@@ -3,8 +3,8 @@
 //! The mark in etcd says only that a rotation has begun, not how far it has come: a separate state can disagree with the files
 //! (<https://github.com/k3s-io/k3s/issues/13763>).
 
-use crate::engine::StepFailure;
 use crate::facts::encryption::{EncryptionFile, EncryptionKey};
+use crate::facts::encryption_faults::find_newest;
 
 /// Each is complete on all API servers before the next begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,13 +36,6 @@ fn finish(file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
     (RotationPhase::ALL.iter()).fold(file.clone(), |file, phase| phase.advance(&file, new))
 }
 
-/// The newest of kopsrun's keys.
-fn find_newest<'a>(files: &[&'a EncryptionFile]) -> Option<&'a EncryptionKey> {
-    let keys = files.iter().flat_map(|file| file.keys());
-    keys.filter(|key| key.number().is_some())
-        .max_by_key(|key| (key.number(), &key.name))
-}
-
 /// The key of a rotation that is not finished. `is_marked`: etcd has the mark of one.
 pub(super) fn find_unfinished(files: &[&EncryptionFile], is_marked: bool) -> Option<EncryptionKey> {
     let newest = find_newest(files)?;
@@ -54,31 +47,11 @@ pub(super) fn generate_key(files: &[&EncryptionFile]) -> EncryptionKey {
     EncryptionKey::generate(last.unwrap_or(0).saturating_add(1))
 }
 
-/// # Errors
-/// An API server couldn't read what another one writes, or they encrypt different resources.
-pub(super) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), StepFailure> {
-    for (host, file) in files {
-        for (other_host, other) in files {
-            let agrees = file.0.len() == other.0.len()
-                && file.0.iter().zip(&other.0).all(|(own, theirs)| {
-                    own.resources == theirs.resources
-                        && own
-                            .keys
-                            .first()
-                            .is_some_and(|key| theirs.keys.contains(key))
-                });
-            if !agrees {
-                return Err(StepFailure::new(format!("the API server on {other_host} can't read all that the one on {host} writes"))
-                    .hint("give all of them the same encryption configuration, with all keys, and restart them; see the keys: kopsrun secrets status"));
-            }
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::StepFailure;
+    use crate::facts::encryption_faults::check_agreement;
 
     fn check(files: &[EncryptionFile]) -> Result<(), StepFailure> {
         check_agreement(&Vec::from_iter(files.iter().map(|file| ("node", file))))

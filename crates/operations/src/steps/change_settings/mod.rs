@@ -10,7 +10,7 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::installed::{add_stamp, has_stamp, settings_path};
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
-use crate::facts::configuration::{pod, rules};
+use crate::facts::configuration::{pod, rules, running_kubelet};
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use crate::facts::{api_requests, control_plane, node, settings};
 use crate::steps::readiness::{self, ReadinessConditions};
@@ -97,6 +97,16 @@ pub(crate) async fn check_components(
         {
             return Err(StepFailure::new(format!(
                 "{host}: the kubelet doesn't read {KUBEADM_KUBELET_CONFIG}"
+            )));
+        }
+        let mut changes = update.changes.iter();
+        if let Some(flag) = changes.find_map(|one| rules::find_overriding_flag(one, &state.config))
+        {
+            return Err(StepFailure::new(format!(
+                "{host}: the kubelet has the flag --{flag}, which wins over its configuration file"
+            ))
+            .hint(format!(
+                "remove the flag; to find its file, run on {host}: systemctl cat kubelet"
             )));
         }
     }
@@ -388,7 +398,11 @@ impl SettingsChange {
                 .await
                 .map_err(|why| watch.fail(&format!("has no serving certificate: {why}")))?;
         }
-        match verify::find_overridden(kube, name, &update.changes).await {
+        let settings = update.changes.iter().map(|change| &change.setting);
+        let wanted = settings
+            .map(|one| (one.path.clone(), one.to.clone()))
+            .collect();
+        match running_kubelet::find_overridden(kube, name, &wanted).await {
             Some(settings) if settings.is_empty() => {}
             Some(settings) => {
                 return Err(watch

@@ -2,7 +2,6 @@
 
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_requests::{self, ClientCredentials};
-use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::pod::{self, HttpProbe};
 use crate::facts::etcd::status;
 use crate::facts::machine::read_machine;
@@ -16,7 +15,6 @@ use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::{ObservedMember, RemoteHost, quote};
-use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -315,28 +313,4 @@ async fn repeat_probes(remote: &RemoteHost, state: &ComponentState) -> Result<()
         return Err(format!("the kubelet's probe of {host}:{port}{path} {why}"));
     }
     Ok(())
-}
-
-/// A flag or a drop-in of the kubelet wins over its file. None: the kubelet can't be asked.
-pub(super) async fn find_overridden(
-    kube: &KubeClient,
-    node: &str,
-    changes: &[SettingChange],
-) -> Option<Vec<String>> {
-    let live = kube
-        .object(&format!("/api/v1/nodes/{node}/proxy/configz"))
-        .await
-        .ok()??;
-    let live = settings::list_settings(&live["kubeletconfig"]);
-    let settings = changes.iter().map(|change| &change.setting);
-    // What is not set gets a default, and the kubelet shows lists and masked values in its own way.
-    let set = settings
-        .filter(|one| !one.to.is_array() && !settings::is_same(&one.name(), &one.to, &Json::Null));
-    let differing = set.filter_map(|one| {
-        let now = live
-            .get(&one.path)
-            .filter(|now| !settings::is_same(&one.name(), now, &one.to))?;
-        Some(format!("{}: {now}", one.name()))
-    });
-    Some(differing.collect())
 }
