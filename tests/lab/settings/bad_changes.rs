@@ -92,7 +92,7 @@ fn list_changes() -> Vec<(Value, &'static str, &'static str)> {
         (
             json!({ "kubelet_configuration": { "cpuManagerPolicy": "static" } }),
             ROLLBACK,
-            "static policy requires",
+            "unable to determine reserved CPU",
         ),
     ]
 }
@@ -136,6 +136,7 @@ fn some_bad_changes_leave_the_cluster_as_it_was() {
         "anonymous",
         "locked out",
         "assign",
+        "reserved CPU",
     ];
     try_changes("settings-bad", |why| {
         chosen.iter().any(|word| why.contains(word))
