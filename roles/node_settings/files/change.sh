@@ -22,6 +22,13 @@ restart_units() { # units, files with their state
   done
 }
 
+read_kubelet_start() { systemctl show --value -p InvocationID kubelet.service; }
+
+# A kubelet that has seen no API server since its start removes no pod, so the old pod would wait for the failed one for ever.
+restart_kubelet_if_new() {
+  [ "$(read_kubelet_start)" = "$(cat $dir/kubelet)" ] || grep -q kubelet $dir/units || systemctl try-restart kubelet.service
+}
+
 # The timer goes last, so that it finishes this if the node dies meanwhile.
 finish() {
   rm -f $dir/run
@@ -41,6 +48,7 @@ revert() {
     if [ -e "$number.old" ]; then copy_whole "$number.old" "$path"; else rm -f "$path"; fi
     echo "put back $path"
   done
+  [ ! -e $dir/run ] || restart_kubelet_if_new
   [ ! -e $dir/run ] || restart_units "$(cat $dir/units)" "$(cat $dir/state)"
   finish
 }
@@ -51,6 +59,7 @@ case $1 in
     rm -rf $dir
     mkdir -m 700 $dir
     touch $dir/alive $dir/units $dir/state
+    read_kubelet_start >$dir/kubelet
     printf '[Unit]\nDescription=Put back the files of an abandoned change by kopsrun\n[Service]\nType=oneshot\nExecStart=/bin/sh %s check\n' \
       $dir.sh >/etc/systemd/system/$unit.service
     printf '[Timer]\nOnActiveSec=30\nOnUnitActiveSec=30\nAccuracySec=1\n[Install]\nWantedBy=timers.target\n' >/etc/systemd/system/$unit.timer

@@ -40,6 +40,8 @@ fn the_api_returns_without_the_controller(cluster: &KubeCluster) {
         if loses_power {
             lab.run(&["kill", "node1"]);
             lab.run(&["on", "node1"]);
+            // A lab host keeps its rules without power, and a new kube-proxy would trust chains that the old one has emptied.
+            lab.sh("node1", "nft flush ruleset");
             assert!(has_flag(), "the old manifest was back before the reboot");
         }
         cluster.until("the old manifest is back", || !has_flag());
@@ -56,7 +58,7 @@ fn a_node_is_drained_for_fewer_pods(cluster: &KubeCluster) {
         "kubelet_configuration: {maxPods: 50}",
     );
     // It is the only worker node.
-    apply(lab, &["--allow-downtime"]).says(0, &["cordon", "drain", MATCHES]);
+    apply(lab, &["--allow-downtime"]).says(0, &["need a drain of node4", MATCHES]);
     let capacity = [
         "get",
         "node",
