@@ -187,7 +187,7 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     run(lab, "doctor").says(2, &["the webhook gone rejects"]);
     cluster.kubectl(&["delete", "validatingwebhookconfiguration", "gone"]);
 
-    // The flag is accepted by the trial of the new program. The file ends the scheduler at its start.
+    // The file ends the scheduler at its start. Without the trial start, only the first node shows that.
     let config = "s|^ExecStart=.*scheduler |&--config=/missing.yaml |";
     lab.sh(
         "node1",
@@ -195,7 +195,10 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
             "sed -i '{config}' /etc/systemd/system/kube-scheduler.service; systemctl daemon-reload"
         ),
     );
-    upgrade(40).says(3, &["kube-scheduler"]);
+    upgrade(40).says(2, &["kube-scheduler would not start", "/missing.yaml"]);
+    assert_eq!(cluster.kubelets(), [OLD; 4].join(" "));
+    let options = "--yes --soak 0 --without-backup --ready-timeout 40 --without-trial";
+    run(lab, &format!("upgrade --to {NEW} {options}")).says(3, &["kube-scheduler"]);
     assert_eq!(cluster.kubelets(), [NEW, OLD, OLD, OLD].join(" "));
     run(lab, "doctor").says(2, &["no kube-scheduler is at work"]);
     run(lab, "node drain node4 --yes").says(5, &["no kube-scheduler is at work"]);
