@@ -129,7 +129,7 @@ async fn compare_kubelets(
     Ok(())
 }
 
-/// `planes` are not empty. `is_ours`: kopsrun writes this cluster's settings.
+/// `planes` are not empty. `is_ours`: no other tool writes this cluster's settings.
 async fn compare_encryption(
     site: &ClusterSite,
     planes: &[NodeEncryption],
