@@ -86,7 +86,7 @@ impl Remediator {
         };
         let limit = limit(sick_node.rule, act);
         match timeout(limit, done).await {
-            Ok(done) => done.unwrap_or_else(|why| ActionResult::Failed(words(&why))),
+            Ok(done) => done.unwrap_or_else(|why| ActionResult::Failed(why.to_line())),
             Err(_) => ActionResult::Failed(format!("timed out after {} s", limit.as_secs())),
         }
     }
@@ -95,7 +95,7 @@ impl Remediator {
     pub async fn return_to_service(&self, name: &str, ours: &AppliedChanges) -> ActionResult {
         match self.undo(name, ours).await {
             Ok(()) => ActionResult::Done,
-            Err(why) => ActionResult::Failed(words(&why)),
+            Err(why) => ActionResult::Failed(why.to_line()),
         }
     }
 
@@ -212,7 +212,7 @@ impl Remediator {
             WhenDrainBlocked::GoOn => Ok(ActionResult::Done),
             WhenDrainBlocked::Undo => {
                 self.undo(sick_node.name, &sick_node.record.ours).await?;
-                Ok(ActionResult::GivenUp(words(&why)))
+                Ok(ActionResult::GivenUp(why.to_line()))
             }
         }
     }
@@ -520,10 +520,4 @@ fn machine(node: &Node) -> CloudMachine {
         control_plane: node::is_plane(node),
         labels: node.metadata.labels.clone().unwrap_or_default(),
     }
-}
-
-/// All that is known of a failure, in one line for the record.
-fn words(failure: &StepFailure) -> String {
-    let hints = failure.hints.iter().map(|hint| format!("; {hint}"));
-    failure.message.clone() + &hints.collect::<String>()
 }

@@ -69,6 +69,12 @@ impl StepFailure {
         self
     }
 
+    /// The message and its hints, for a place that has only one line.
+    pub fn to_line(&self) -> String {
+        let hints = self.hints.iter().map(|hint| format!("; {hint}"));
+        self.message.clone() + &hints.collect::<String>()
+    }
+
     /// Adds "did you mean" where a known name resembles the wrong one.
     #[must_use]
     pub fn suggest<S: AsRef<str>>(self, wrong: &str, known: &[S]) -> Self {

@@ -86,9 +86,7 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailur
         problems: Vec::new(),
     };
     let disagreement = encryption_faults::check_nodes(&nodes).err();
-    found
-        .problems
-        .extend(disagreement.map(|why| format!("{why}; {}", why.hints.join("; "))));
+    found.problems.extend(disagreement.map(|why| why.to_line()));
     let faults = encryption_faults::list_file_faults(&nodes);
     found.problems.extend(group_by_text(
         faults.iter().map(|(host, text)| (&**host, text.clone())),
