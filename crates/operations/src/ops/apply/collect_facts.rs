@@ -65,7 +65,7 @@ pub(super) async fn read_cluster(
     let hosts = hosts?;
     let mut facts = DriftFacts {
         version: spec.version,
-        settings: super::declared_settings::read_settings(site, kube, (spec, options), &hosts)
+        settings: super::declared_settings::read_settings(&live, kube, (spec, options), &hosts)
             .await?,
         hosts,
         surplus: leaving_hosts::find_surplus(&live),

@@ -1,6 +1,7 @@
 //! The differences in settings and in the encryption of Secrets, for the comparison of `apply`.
 
 use super::ApplyOptions;
+use super::collect_facts::LiveCluster;
 use super::compare::{DifferenceKind, HostDifference};
 use super::facts::{DeclaredHost, MachineFinding, SettingsFindings};
 use crate::engine::StepFailure;
@@ -16,12 +17,12 @@ use futures::future::try_join_all;
 use kopsrun_cluster::kube::KubeClient;
 
 pub(super) async fn read_settings(
-    site: &ClusterSite,
+    live: &LiveCluster<'_>,
     kube: &KubeClient,
     (spec, options): (&ClusterSpec, &ApplyOptions),
     hosts: &[DeclaredHost],
 ) -> Result<SettingsFindings, StepFailure> {
-    let all = spec.hosts();
+    let (site, all) = (live.site, spec.hosts());
     let usable = || {
         (hosts.iter())
             .filter(|host| host.machine == MachineFinding::Reachable && all.contains(&host.name))
@@ -67,7 +68,7 @@ pub(super) async fn read_settings(
         }
     }
     (found.problems, found.notes) = (drift.refusals, drift.notes);
-    compare_kubelets(site, kube, spec, &nodes, &mut found).await?;
+    compare_kubelets(live, kube, spec, &nodes, &mut found).await?;
     if let Some(wanted) = spec.encrypts_secrets {
         let planes = nodes.iter().filter(|host| spec.is_plane(host));
         let planes = planes.map(async |host| NodeEncryption::read(site.host(host).await?).await);
@@ -98,15 +99,15 @@ impl SettingsFindings {
 
 /// The files may be right, and the kubelets run with other settings.
 async fn compare_kubelets(
-    site: &ClusterSite,
+    live: &LiveCluster<'_>,
     kube: &KubeClient,
     spec: &ClusterSpec,
     hosts: &[String],
     found: &mut SettingsFindings,
 ) -> Result<(), StepFailure> {
-    let nodes = kube.nodes().await?;
+    let site = live.site;
     let each = hosts.iter().map(async |host| {
-        let name = node::name(node::require_node(site, &nodes, host)?);
+        let name = node::name(node::require_node(site, &live.nodes, host)?);
         running_kubelet::compare_with_file(site, kube, spec, (host, name)).await
     });
     let mut silent = Vec::new();
@@ -137,9 +138,7 @@ async fn compare_encryption(
     found: &mut SettingsFindings,
 ) -> Result<(), StepFailure> {
     let disagreement = encryption_faults::check_nodes(planes).err();
-    found
-        .problems
-        .extend(disagreement.map(|why| format!("{why}; {}", why.hints.join("; "))));
+    found.problems.extend(disagreement.map(|why| why.to_line()));
     for fault in encryption_faults::list_file_faults(planes) {
         found.add(DifferenceKind::Manual, fault);
     }
