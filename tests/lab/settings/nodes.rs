@@ -45,7 +45,10 @@ fn the_api_returns_without_the_controller(cluster: &KubeCluster) {
             assert!(has_flag(), "the old manifest was back before the reboot");
         }
         cluster.until("the old manifest is back", || !has_flag());
-        cluster.until("the API server is back", is_ready);
+        if loses_power {
+            cluster.until("the API server is back", is_ready);
+        }
+        cluster.kubectl(&["get", "--raw", "/readyz"]);
         declare(lab, &json!({}));
         assert_in_line(lab);
     }
