@@ -10,8 +10,9 @@ choose_sources() { # version
   [ "${1:-$own}" = "${own:-$1}" ] || die "the empty machines of lab $LAB have $own; for $1: lab down first"
   case ${1:-$own} in
     "" | v1.34.3) EMPTY_VERSIONS=v1.34.3 ;;
+    v1.33.4) EMPTY_VERSIONS="v1.33.4 v1.34.3" ;;
     v1.35.11) EMPTY_VERSIONS="v1.35.11 v1.36.7" ;;
-    *) die "empty machines begin with v1.34.3 or v1.35.11; not '$1'" ;;
+    *) die "empty machines begin with v1.33.4, v1.34.3 or v1.35.11; not '$1'" ;;
   esac
   EMPTY_ETCD=$(etcd_beside "${EMPTY_VERSIONS%% *}")
 }
@@ -44,8 +45,8 @@ make_sources() { # directory
   rm -rf "$1.new"
   mkdir -p "$1.new"
   own_apt "$(image_suite)" "$1.new/apt" deb
-  unpack_debs "$1.new/debian" busybox-static nginx libnginx-mod-stream docker-registry >&2
-  cp "$1.new/debian/bin/busybox" "$1.new/debian/usr/bin/docker-registry" "$1.new/"
+  unpack_debs "$1.new/debian" busybox-static nginx libnginx-mod-stream docker-registry tinyproxy-bin >&2
+  cp "$1.new/debian/bin/busybox" "$1.new"/debian/usr/bin/{docker-registry,tinyproxy} "$1.new/"
   install -d -m 700 "$1.new/gpg"
   gpg --homedir "$1.new/gpg" --batch --quiet --passphrase '' --quick-generate-key lab rsa3072 sign never 9>&-
   for version in $EMPTY_VERSIONS; do make_repository "$1.new" "$version"; done
@@ -133,7 +134,7 @@ fill_registry() { # directory
   trap "kill $!" EXIT
   # kubeadm's check before an upgrade runs `pause -v`.
   image_of "$1" '["/usr/local/bin/busybox", "sh", "-c", "[ $0 != -v ] || exit 0; trap exit TERM; while :; do sleep 9999 & wait; done"]' \
-    "registry.k8s.io/pause:3.10.1 registry.k8s.io/pause:3.10.2 docker.io/lab/idle:1" "$debian/bin/busybox"
+    "$(echo registry.k8s.io/pause:3.10{,.1,.2}) docker.io/lab/idle:1" "$debian/bin/busybox"
   # The published image has the module built in.
   image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"
   image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag "$EMPTY_ETCD")" "$STORE/etcd/$EMPTY_ETCD"/etcd*
@@ -149,7 +150,7 @@ fill_registry() { # directory
     # This version doesn't know the cache's option `disable` in kubeadm's Corefile.
     GARBAGE=100 image_of "$1" '["sh", "-c", "busybox grep -vw disable $1 >/dev/shm/Corefile && exec coredns $0 /dev/shm/Corefile"]' "$name" \
       "$debian/coredns/bin/coredns" "$debian/bin/busybox"
-    GARBAGE=100 image_of "$1" '[]' docker.io/lab/routes:1 "$(kubernetes_programs "$EMPTY_VERSIONS")/kubectl" "$debian/bin/busybox"
+    GARBAGE=100 image_of "$1" '[]' docker.io/lab/routes:1 "$(kubernetes_programs "${EMPTY_VERSIONS%% *}")/kubectl" "$debian/bin/busybox"
   fi
   for version in $EMPTY_VERSIONS; do
     plane_images "$1" "$version" "$(kubernetes_programs "$version")"

@@ -3,6 +3,7 @@
 
 REGISTRY_PORT=5000
 REPOSITORY_PORT=8081
+PROXY_PORT=3129
 
 # empty [VERSION] HOST...: these hosts lose the container runtime and the pod network that the lab's image has. A lab keeps its first version.
 empty_machines() {
@@ -14,10 +15,13 @@ empty_machines() {
   echo "${EMPTY_VERSIONS%% *}" >"$STATE/sources"
   locked "$STATE/lock" serve_sources
   for host; do
+    ! has_system "$host" virtual || continue
     booted "$host"
     # CoreDNS doesn't start without another server to ask.
     echo "nameserver $NET.1" >"$(host_dir "$host")/root/etc/resolv.conf"
-    inside "$host" sh -c 'rm -rf /etc/cni; dpkg --purge containerd runc containernetworking-plugins' >/dev/null 2>&1 || die "$host can't be emptied"
+    inside "$host" sh -c 'rm -rf /etc/cni; [ ! -e /usr/bin/dpkg ] || dpkg --purge containerd runc containernetworking-plugins' >/dev/null 2>&1 ||
+      die "$host can't be emptied"
+    ! has_system "$host" 'dnf?' || give_rpm_sources "$host"
   done
   # For `lab etcdctl` and `lab kubectl`, once kubeadm has been there.
   : >"$STATE/kubeadm"
@@ -88,6 +92,29 @@ serve_sources() {
   in_background "$store/busybox" httpd -f -p "$NET.1:$REPOSITORY_PORT" -h "$store/packages"
 }
 
+# proxy HOST...: these hosts reach no mirror, repository or registry but through a proxy. It wants a password, and as a company's proxy it
+# can't reach the cluster. Its log is proxy.log in the lab's directory.
+behind_proxy() {
+  local host
+  need_known "$@"
+  [ -e "$STATE/sources" ] || die "the proxy is for empty machines: lab empty HOST... first"
+  choose_sources ""
+  [ -e "$STATE/proxy.conf" ] || start_proxy
+  filter add table inet proxy
+  filter 'add chain inet proxy direct { type filter hook input priority 0; }'
+  for host; do filter add rule inet proxy direct ip saddr "$(address "$host")" tcp dport "{ 80, 443, $REGISTRY_PORT, $REPOSITORY_PORT }" reject; done
+  echo "http://lab:$LAB_PASSWORD@$NET.1:$PROXY_PORT"
+}
+
+start_proxy() {
+  awk '{print $3, $1}' "$STATE/mirrors" >"$STATE/proxy.hosts"
+  { echo "^$NET.1\$"; cut -d' ' -f1 "$STATE/mirrors"; } >"$STATE/proxy.allowed"
+  printf '%s\n' "Listen $NET.1" "Port $PROXY_PORT" "BasicAuth lab $LAB_PASSWORD" "LogFile \"$STATE/proxy.log\"" 'LogLevel Connect' \
+    "Filter \"$STATE/proxy.allowed\"" 'FilterDefaultDeny Yes' >"$STATE/proxy.conf"
+  # shellcheck disable=SC2016
+  in_background unshare --mount sh -c 'mount --bind "$0" /etc/hosts && exec "$@"' "$STATE/proxy.hosts" "$(sources_store)/tinyproxy" -d -c "$STATE/proxy.conf"
+}
+
 in_background() {
   setsid nsenter --net="/run/netns/$NETNS" "$@" </dev/null >/dev/null 2>&1 9>&- &
   echo $! >>"$STATE/sources.pids"
@@ -97,7 +124,7 @@ in_background() {
 # Those of labs that were removed, however that happened: their network is gone.
 stop_orphaned_sources() {
   local pid
-  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox) " || true); do
+  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox|tinyproxy) " || true); do
     [ -n "$(ip netns identify "$pid" 2>/dev/null)" ] || kill "$pid" 2>/dev/null || true
   done
 }

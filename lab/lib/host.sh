@@ -156,10 +156,8 @@ power_on() {
   done
 }
 
-# Runs as the host's power supply, in its cgroup: ends when the host is off; a reboot from inside starts it again.
-boot() {
-  local host=$1 root roots code dir file
-  dir=$(host_dir "$host")
+join_cgroups() { # host
+  local host=$1 root roots file
   mapfile -t roots < <(cgroup_roots)
   mkdir -p "${roots[@]/%//kopsrun-lab}"
   for root in "${roots[@]}"; do
@@ -172,6 +170,14 @@ boot() {
   done
   mkdir -p "${roots[@]/%//kopsrun-lab/$LAB/$host}"
   for root in "${roots[@]}"; do echo $$ >"$root/kopsrun-lab/$LAB/$host/cgroup.procs"; done
+}
+
+# Runs as the host's power supply, in its cgroup: ends when the host is off; a reboot from inside starts it again.
+boot() {
+  local host=$1 roots code dir
+  dir=$(host_dir "$host")
+  mapfile -t roots < <(cgroup_roots)
+  join_cgroups "$host"
   # Timers of a host may be 5 ms late, so that they fire together: a cluster at rest switches a third as often between its threads.
   echo 5000000 >"/proc/$$/timerslack_ns"
   while :; do

@@ -1,5 +1,5 @@
 # The base images: one read-only root for all hosts of a system, built once by mmdebstrap and kept while this file stays the same.
-# The system `default` is this machine's Debian release with a container runtime; `debian13` has none.
+# The system `default` is this machine's Debian release with a container runtime; `debian13` has none. systems.sh has the others.
 
 IMAGE_PACKAGES=systemd,systemd-sysv,dbus,libpam-systemd,openssh-server,iproute2,iputils-ping,ca-certificates,procps,sudo,nftables,curl,openssl
 RUNTIME_PACKAGES=containerd,runc,containernetworking-plugins
@@ -16,14 +16,14 @@ image_suite() { (. /etc/os-release && echo "${VERSION_CODENAME:?}"); }
 
 # Where the image of this recipe is, or will be.
 image_dir() { # [system]
-  local name=${1:-default}
-  [ "$name" != default ] || name=$(image_suite)
-  echo "$STORE/images/$name-$( { cat "$HERE/lib/image.sh" "$HERE/lib/machine"; dpkg --print-architecture; } | sha256sum | cut -c1-12)"
+  local name=${1:-default} recipes=("$HERE/lib/image.sh" "$HERE/lib/machine")
+  case $name in default) name=$(image_suite) ;; debian13) ;; *) recipes+=("$HERE/systems.sh") ;; esac
+  echo "$STORE/images/$name-$( { cat "${recipes[@]}"; dpkg --print-architecture; } | sha256sum | cut -c1-12)"
 }
 
 image() {
   local dir
-  case ${LAB_SYSTEM:-default} in default | debian13) ;; *) die "the systems are default and debian13; not LAB_SYSTEM='$LAB_SYSTEM'" ;; esac
+  [[ " default debian13 $OTHER_SYSTEMS " == *" ${LAB_SYSTEM:-default} "* ]] || die "the systems are default debian13 $OTHER_SYSTEMS; not LAB_SYSTEM='$LAB_SYSTEM'"
   if [ "${1:-}" = --force ]; then
     dir=$(image_dir "${LAB_SYSTEM:-}")
     [ ! -d "$dir" ] || image_unused "$dir" || die "labs use this image: lab down --all first"
@@ -32,7 +32,11 @@ image() {
   each image_once default ${LAB_SYSTEM:+"$LAB_SYSTEM"}
 }
 
-image_once() { [ -e "$(image_dir "$1")/.done" ] || locked "$STORE/image.lock" build_image "$1"; } # system
+image_once() { # system
+  local build=build_other_image
+  case $1 in default | debian13) build=build_image ;; esac
+  [ -e "$(image_dir "$1")/.done" ] || locked "$STORE/image.lock" $build "$1"
+}
 
 image_unused() {
   ! grep -qsxF "$1" "$LABS"/*/image "$LABS"/*/hosts/*/image
@@ -81,8 +85,8 @@ shape_image() {
   printf '%s\n' '[Unit]' 'DefaultDependencies=no' 'Before=sysinit.target systemd-sysctl.service' '[Service]' 'Type=oneshot' 'RemainAfterExit=yes' \
     'ExecStart=/usr/local/sbin/machine' >"$root/etc/systemd/system/machine.service"
   SYSTEMD_LOG_LEVEL=err chroot "$root" systemctl -q add-wants sysinit.target machine.service
-  # How apt of this machine was told to behave holds in hosts too; a proxy isn't reachable from them.
-  grep -hs '^Acquire::' /etc/apt/apt.conf.d/* | grep -Ev 'Gzip|Languages|Proxy' >"$root/etc/apt/apt.conf.d/99lab" || true
+  # How apt of this machine was told to behave holds in hosts too; a proxy isn't reachable from them. A block that is opened would swallow the rest.
+  grep -hs '^Acquire::' /etc/apt/apt.conf.d/* | grep -Ev 'Gzip|Languages|Proxy|\{' >"$root/etc/apt/apt.conf.d/99lab" || true
   chroot "$root" useradd -m -s /bin/bash ops
   chroot "$root" useradd -m -s /bin/bash opspw
   printf '%s:%s\n' root "$LAB_PASSWORD" opspw "$LAB_PASSWORD" | chroot "$root" chpasswd

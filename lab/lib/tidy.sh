@@ -12,8 +12,8 @@ tidy() {
   # Another clone may use another version at this moment.
   for dir in $(find "$STORE"/{templates,kubernetes,images} -mindepth 1 -maxdepth 1 -mmin +120 2>/dev/null); do
     case $dir in
-      "$(kubernetes_store)" | */templates/*-"$(recipe)"-* | "$(image_dir)" | "$(image_dir debian13)") ;;
-      "$STORE"/images/*) ! image_unused "$dir" || rm -rf --one-file-system "$dir" ;;
+      "$(kubernetes_store)" | */templates/*-"$(recipe)"-* | "$(image_dir)") ;;
+      "$STORE"/images/*) each image_dir debian13 $OTHER_SYSTEMS | grep -xF "$dir" >/dev/null || ! image_unused "$dir" || rm -rf --one-file-system "$dir" ;;
       *) remove_if_unused "$dir" ;;
     esac
   done
