@@ -7,13 +7,15 @@ state=/var/lib/kopsrun/patch
 case $manager in apt | dnf) ;; *)
   if [ -e /etc/debian_version ]; then manager=apt; elif command -v dnf >/dev/null; then manager=dnf; else echo "it has neither apt nor dnf" >&2; exit 1; fi
 esac
-apt="apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
+apt="apt-get -qy -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
 dnf="dnf -qy --setopt=skip_if_unavailable=False"
+# dnf 4 knows the first word, dnf 5 the second.
+no_excludes='--setopt=disable_excludes=all,*'
 
 upgrade() { # options and packages
   case $manager in
     apt) $apt --no-remove --only-upgrade ${named:+--allow-change-held-packages} install "$@" ;;
-    dnf) $dnf ${named:+--setopt=disable_excludes=all} upgrade "$@" ;;
+    dnf) $dnf ${named:+"$no_excludes"} upgrade "$@" ;;
   esac
 }
 

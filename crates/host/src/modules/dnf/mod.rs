@@ -104,7 +104,7 @@ const ARGS: &[ArgSpec] = &[
 impl Module for DnfArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "dnf",
-        "Installs, upgrades and removes packages on Red Hat-based systems. Tested with dnf 4.14, not with dnf 5.",
+        "Installs, upgrades and removes packages on Red Hat-based systems. Tested with dnf 4.14, 4.23 and 5.4.",
         ARGS,
     )
     .aliases(&["yum", "dnf4", "dnf5"])
@@ -123,6 +123,10 @@ impl Module for DnfArgs {
         let host = DnfCommand {
             cx,
             program,
+            is_dnf5: cx
+                .find_program(program)
+                .and_then(|path| path.canonicalize().ok())
+                .is_some_and(|path| path.ends_with("dnf5")),
             module: &self,
         };
         if let Some(what) = &self.list {
@@ -172,10 +176,12 @@ impl DnfArgs {
             })
     }
 
-    fn options(&self, cx: &ModuleContext) -> Vec<String> {
+    /// dnf 5 has other names for some, and each of its commands refuses those of the others.
+    fn options(&self, cx: &ModuleContext, command: &str, is_dnf5: bool) -> Vec<String> {
+        let installs = !is_dnf5 || ["install", "upgrade"].contains(&command);
         let mut options = vec!["--setopt=exit_on_lock=True".to_owned()];
         for (wanted, option) in [
-            (self.allowerasing, "--allowerasing"),
+            (self.allowerasing && installs, "--allowerasing"),
             (
                 self.best == Some(true) || self.nobest == Some(false),
                 "--best",
@@ -184,18 +190,23 @@ impl DnfArgs {
                 self.best == Some(false) || self.nobest == Some(true),
                 "--nobest",
             ),
-            (self.bugfix, "--bugfix"),
-            (self.security, "--security"),
+            (self.bugfix && installs, "--bugfix"),
+            (self.security && installs, "--security"),
             (self.cacheonly, "--cacheonly"),
             (self.disable_gpg_check, "--nogpgcheck"),
             // As in Ansible: packages are signed unless the task or their repository says otherwise.
             (!self.disable_gpg_check, "--setopt=gpgcheck=True"),
             (!self.disable_gpg_check, "--setopt=localpkg_gpgcheck=True"),
             (!self.install_weak_deps, "--setopt=install_weak_deps=False"),
-            (self.skip_broken, "--skip-broken"),
+            (self.skip_broken && !is_dnf5, "--skip-broken"),
+            (self.skip_broken && is_dnf5, "--setopt=skip_broken=True"),
+            (
+                self.skip_broken && is_dnf5,
+                "--setopt=skip_unavailable=True",
+            ),
             (!self.sslverify, "--setopt=sslverify=False"),
             (self.update_cache, "--refresh"),
-            (self.download_only, "--downloadonly"),
+            (self.download_only && installs, "--downloadonly"),
             (
                 self.autoremove,
                 "--setopt=clean_requirements_on_remove=True",
@@ -216,10 +227,19 @@ impl DnfArgs {
             options.extend(values.map(|value| format!("--{name}={value}")));
         }
         let path = |path: &String| cx.expand(path).to_string_lossy().into_owned();
+        let (directory, excludes, all) = if is_dnf5 {
+            ("setopt=destdir", "setopt=disable_excludes", "*")
+        } else {
+            ("downloaddir", "disableexcludes", "all")
+        };
+        let unexcluded = self.disable_excludes.as_deref();
         for (name, value) in [
             ("config", self.conf_file.as_ref().map(path)),
-            ("downloaddir", self.download_dir.as_ref().map(path)),
-            ("disableexcludes", self.disable_excludes.clone()),
+            (directory, self.download_dir.as_ref().map(path)),
+            (
+                excludes,
+                unexcluded.map(|name| if name == "all" { all } else { name }.to_owned()),
+            ),
             ("releasever", self.releasever.clone()),
             (
                 "installroot",
@@ -236,6 +256,7 @@ impl DnfArgs {
 struct DnfCommand<'a> {
     cx: &'a ModuleContext,
     program: &'static str,
+    is_dnf5: bool,
     module: &'a DnfArgs,
 }
 
@@ -435,9 +456,10 @@ impl DnfCommand<'_> {
             let output = self
                 .cx
                 .process(self.program)
-                .args(self.module.options(self.cx))
+                .args(&command[..1])
+                .args(self.module.options(self.cx, command[0], self.is_dnf5))
                 .args(more)
-                .args(command)
+                .args(&command[1..])
                 .system()
                 // The table is as wide as the terminal; names shouldn't be broken.
                 .env("COLUMNS", "400")

@@ -23,7 +23,7 @@ enum TransactionAction {
 }
 
 impl TransactionPlan {
-    /// Reads the text of dnf 4 (dnf 5 has the same columns).
+    /// Reads the text of dnf 4 and of dnf 5, which have the same columns.
     pub(super) fn parse(text: &str) -> Self {
         let mut plan = Self::default();
         let mut section = None;
@@ -47,7 +47,8 @@ impl TransactionPlan {
                     what,
                     name: name.to_owned(),
                     arch: arch.to_owned(),
-                    version: version.to_owned(),
+                    // dnf 5 writes the epoch 0 too.
+                    version: version.trim_start_matches("0:").to_owned(),
                 });
                 words.clear();
             }

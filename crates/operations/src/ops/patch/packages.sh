@@ -28,13 +28,17 @@ updates() {
     done
   else
     # shellcheck disable=SC2046,SC2086 # an option or none, and a list of packages
-    list=$($dnf check-update $(! $security || echo --security) ${named:+--setopt=disable_excludes=all} $there) || [ $? = 100 ]
-    echo "$list" | columns | while read -r name new _; do echo "update $name $(version "$name" | grep . || echo none) $new"; done
+    list=$($dnf check-update $(! $security || echo --security) ${named:+"$no_excludes"} $there) || [ $? = 100 ]
+    echo "$list" | columns | while read -r name new; do echo "update $name $(version "$name" | grep . || echo none) $new"; done
   fi
 }
 
-# Of `dnf check-update`, which breaks long lines.
-columns() { sed '/^Obsoleting/,$d; /^Security: /d' | xargs -rn 3; }
+# "NAME.ARCH VERSION" of `dnf check-update`. repoquery has a format, but knows no version locks. The table has headings and broken lines,
+# which differ from one dnf to the next, so only the names of installed packages count, each with the word that follows it.
+columns() {
+  { rpm -qa --qf 'installed %{NAME}\n'; sed '/^Obsoleting/,$d' | tr -s ' ' '\n' | grep .; } |
+    awk 'NF == 2 {known[$2]; next} package {print package, $1; package = ""; next} {name = $1} sub(/\.[^.]*$/, "", name) && name in known {package = $1}'
+}
 
 # The newest version may come from another source than the fix that it includes.
 has_security_update() { # package, installed version
@@ -54,7 +58,7 @@ boot() {
 kept() {
   [ "$named" ] || case $manager in
     apt) $apt -s --with-new-pkgs upgrade | sed -n '/kept back:/,/^[^ ]/{/^ /p}' ;;
-    dnf) { $dnf check-update | columns; $dnf check-update --setopt=disable_excludes=all --disableplugin=versionlock | columns; } | cut -d' ' -f1 | sort | uniq -u ;;
+    dnf) { $dnf check-update | columns; $dnf check-update "$no_excludes" --disableplugin=versionlock | columns; } | cut -d' ' -f1 | sort | uniq -u ;;
   esac | xargs -rn 1 echo kept
 }
 
