@@ -4,6 +4,7 @@ use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, lgetxattr, llistxattr};
 use rustix::io::Errno;
 use std::fs::File;
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 const ACCESS_LIST: &str = "system.posix_acl_access";
 /// What a program may do whoever runs it. The kernel takes it away whenever somebody writes to the file.
@@ -37,6 +38,30 @@ pub(super) fn copy(from: &Path, to: &File, mode: u32) -> bool {
         listed &= copied || name != ACCESS_LIST;
     }
     listed
+}
+
+/// With SELinux, a new file gets the label that the policy has for its path. It was made under another name, and has its directory's.
+/// As in Ansible, it keeps that one where the policy has none or can't be asked.
+pub(super) fn give_default_label(path: &Path, to: &File) {
+    if !Path::new("/sys/fs/selinux/enforce").exists() {
+        return;
+    }
+    let mut lookup = Command::new("/usr/sbin/matchpathcon");
+    lookup
+        .args(["-n", "-m", "file", "--"])
+        .arg(path)
+        .stdin(Stdio::null());
+    if let Ok(answer) = lookup.output()
+        && answer.stdout.contains(&b':')
+    {
+        fsetxattr(
+            to,
+            "security.selinux",
+            answer.stdout.trim_ascii(),
+            XattrFlags::empty(),
+        )
+        .ok();
+    }
 }
 
 /// Once all is written.

@@ -161,7 +161,10 @@ impl AtomicFile {
         // The access list first: without it the group would get what is the upper limit of the whole list.
         let listed = match old {
             Some(_) => extended::copy(&self.like, &self.file, mode),
-            None => true,
+            None => {
+                extended::give_default_label(&self.target, &self.file);
+                true
+            }
         };
         self.mode = if listed || attributes.mode.is_some() {
             mode
