@@ -306,7 +306,7 @@ impl LinkError {
                 "all these directories are mounted noexec or not writable: let this user write and execute in one, or name another by its absolute path in ansible_remote_tmp".to_owned(),
             ],
             Self::UnsupportedArch { arch, known, .. } => vec![format!(
-                "this kopsrun binary includes agents for {}; build one for {arch} (see ARCHITECTURE.md) and put it beside the binary as kopsrun-agent-{arch}",
+                "this kopsrun binary includes agents for {}; build kopsrun with the one for {arch} (see docs/install.md, From source), or put that beside the binary as kopsrun-agent-{arch}",
                 list(known)
             )],
             Self::NotShell { .. } => vec![

@@ -391,6 +391,8 @@ impl BecomeAttempt<'_> {
                     "password is required",
                     "no password was provided",
                     "a terminal is required",
+                    // sudo-rs
+                    "interactive authentication is required",
                 ]) =>
             {
                 self.password_needed()

@@ -29,7 +29,14 @@ pub enum KubeError {
 
 impl KubeError {
     pub(super) fn config(error: impl Error) -> Self {
-        Self::Config(EtcdError::chain(&error))
+        let why = EtcdError::chain(&error);
+        // rustls blames the key. `openssl x509 -req` before OpenSSL 3.2 makes such certificates, and kubectl takes them.
+        if why.contains("UnsupportedCertVersion") {
+            return Self::Config(
+                "its client certificate has X.509 version 1, and kopsrun needs version 3; sign it again, and give openssl x509 -req this option: -extfile <(echo extendedKeyUsage=clientAuth)".to_owned(),
+            );
+        }
+        Self::Config(why)
     }
 
     pub(super) fn from_kube(what: &str, error: kube::Error) -> Self {
