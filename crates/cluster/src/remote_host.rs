@@ -10,6 +10,7 @@ use kopsrun_connection::{BlobContent, HostLink, HostTunnel, LinkError};
 use kopsrun_safe_types::secret::Secret;
 use serde_json::{Map, Value, json};
 use sha1::{Digest, Sha1};
+use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -170,8 +171,21 @@ impl RemoteHost {
     /// The host is unreachable, or the script fails. Output of more than 16 MiB or 200,000 lines is an error too, because callers build
     /// lists from it.
     pub async fn script(&self, script: &str) -> Result<String, RemoteHostError> {
-        self.read_output(self.task("shell", json!({ "_raw_params": script })))
-            .await
+        self.script_with(&BTreeMap::new(), script).await
+    }
+
+    /// The same with more environment variables. Unlike the script, they appear in no command line.
+    ///
+    /// # Errors
+    /// As [`Self::script`].
+    pub async fn script_with(
+        &self,
+        environment: &BTreeMap<String, String>,
+        script: &str,
+    ) -> Result<String, RemoteHostError> {
+        let mut task = self.task("shell", json!({ "_raw_params": script }));
+        task.environment.clone_from(environment);
+        self.read_output(task).await
     }
 
     /// The same for one program, without a shell: no argument needs quotes.

@@ -28,6 +28,8 @@ has_mark() { [ "$(cat $dir/mark 2>/dev/null)" = "$mark" ]; }
 # Only on a machine that has the mark, and never two at a time: the task of an earlier run may live on there.
 begin() {
   set -e
+  # kubeadm and kubectl would send their requests through a proxy of /etc/environment, and kubeadm would copy it into the manifests.
+  unset http_proxy https_proxy no_proxy all_proxy ftp_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY ALL_PROXY FTP_PROXY
   take_lock
   has_mark || { echo "the machine no longer has the mark of this cluster in $dir" >&2; exit 1; }
 }

@@ -29,6 +29,38 @@
     mode: "0644"
     backup: true
 
+# Not in the unit itself, whose environment every user can read: the URL may have a password.
+- name: Give containerd its proxy
+  when: containerd_proxy | length > 0
+  block:
+    - name: Write containerd's proxy
+      copy:
+        content: |
+          {% for name, value in containerd_proxy | dictsort if name is upper %}
+          {{ name }}={{ value }}
+          {% endfor %}
+        dest: /etc/containerd/proxy.env
+        mode: "0600"
+      no_log: true
+
+    - name: Create the directory for containerd's drop-ins
+      file:
+        path: /etc/systemd/system/containerd.service.d
+        state: directory
+        mode: "0755"
+
+    - name: Make containerd read its proxy
+      copy:
+        content: "[Service]\nEnvironmentFile=-/etc/containerd/proxy.env\n"
+        dest: /etc/systemd/system/containerd.service.d/kopsrun-proxy.conf
+        mode: "0644"
+
+- name: Remove a proxy that the inventory no longer has
+  file:
+    path: /etc/containerd/proxy.env
+    state: absent
+  when: containerd_proxy | length == 0
+
 # Always: an interrupted run may have written the configuration. Containers keep running.
 - name: Enable and restart containerd
   systemd:

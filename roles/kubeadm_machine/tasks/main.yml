@@ -5,6 +5,7 @@
 
 - name: Install the packages
   import_tasks: packages.yml
+  environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
 
 - name: Configure the kernel
   import_role:

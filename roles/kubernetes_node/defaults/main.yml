@@ -44,3 +44,5 @@ node_kubelet_command: [kubelet]
 node_kubelet_pki: /var/lib/kubelet/pki
 node_kubeconfig: /etc/kubernetes/kubelet.conf
 node_api_server: https://127.0.0.1:6443
+# kopsrun sets this: by host, the environment variables for a proxy.
+kopsrun_proxy: {}

@@ -27,3 +27,5 @@
       - --config={{ kubeadm_config }}
       - --skip-phases={{ 'preflight' if node_is_control_plane else '' }}
       - --ignore-preflight-errors={{ (kubeadm_ignore_preflight_errors + ([] if 'all' in kubeadm_ignore_preflight_errors else ['DirAvailable--etc-kubernetes-manifests'])) | join(',') }}
+  # It only talks to the cluster, which a proxy of /etc/environment can't reach.
+  environment: {NO_PROXY: "*"}

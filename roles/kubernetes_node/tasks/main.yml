@@ -8,6 +8,7 @@
 - name: Install packages
   import_tasks: packages.yml
   tags: prepare
+  environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
 
 - name: Prepare the machine
   import_tasks: prepare.yml

@@ -13,7 +13,7 @@
     if [ ! -e /etc/debian_version ]; then
       for package in $PREFERRED $OPTIONAL; do set -- "$@" "${package%%=*}"; done
       # shellcheck disable=SC2046 # a list of packages
-      exec dnf -y --setopt=disable_excludes='*' install $(echo "$@" | tr '=' -)
+      exec dnf -y --setopt='disable_excludes=all,*' install $(echo "$@" | tr '=' -)
     fi
     [ -z "$(ls /var/lib/dpkg/updates; dpkg --audit)" ] || dpkg --force-confold --configure -a
     apt-get -q -o Acquire::Languages=none update

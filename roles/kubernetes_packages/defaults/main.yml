@@ -18,3 +18,5 @@ kubernetes_repository: "{{ kube_package_repository | regex_replace('/$', '') }}/
 kubernetes_repository_name: "kopsrun-kubernetes-{{ kubernetes_minor }}"
 # With `kube_bundle`, kopsrun puts the packages of a version here, with this script. They stay, for a rollback.
 kubernetes_bundle_installer: "/var/lib/kopsrun/bundle/{{ kube_version }}/install"
+# kopsrun sets this: by host, the environment variables for a proxy.
+kopsrun_proxy: {}

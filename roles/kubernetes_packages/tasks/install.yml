@@ -22,7 +22,9 @@
         state: present
         allow_change_held_packages: true
         allow_downgrade: true
+        lock_timeout: 600
       when: ansible_pkg_mgr == 'apt' and not kubernetes_bundle.stat.exists
+      environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
 
     - name: Install from RPM packages
       dnf:
@@ -30,7 +32,9 @@
         state: present
         disable_excludes: all
         allow_downgrade: true
+        lock_timeout: 600
       when: ansible_pkg_mgr != 'apt' and not kubernetes_bundle.stat.exists
+      environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   always:
     - name: Hold the packages again
       shell: xargs -r apt-mark hold <{{ kubernetes_kept }}/held && rm {{ kubernetes_kept }}/held

@@ -12,7 +12,11 @@
 # etcd is upgraded separately, and only while all members are healthy.
 - name: Run kubeadm upgrade
   command:
-    argv: "{{ ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] + (['--patches=' ~ kubernetes_patches.stat.path] if kubernetes_patches.stat.exists else []) }}"
+    argv: "{{ kubernetes_without_proxy + ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] + (['--patches=' ~ kubernetes_patches.stat.path] if kubernetes_patches.stat.exists else []) }}"
+    expand_argument_vars: false
+  vars:
+    # The manifests of another cluster may have the machine's proxy, and need it.
+    kubernetes_without_proxy: "{{ ['sh', '-c', kopsrun_without_proxy ~ '; exec \"$@\"', 'sh'] if kubernetes_prepared.stat.exists else [] }}"
   register: kubernetes_upgrade
   failed_when: false
 

@@ -39,6 +39,7 @@
   import_tasks: repository.yml
   when: kubernetes_prepared.stat.exists and not kubernetes_bundle.stat.exists
   tags: [stage, stage-back]
+  environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
 
 - name: Check that the bundle's packages can be installed
   command:
@@ -53,12 +54,13 @@
     # shellcheck disable=SC2194 # the word comes from a fact
     case {{ ansible_pkg_mgr }} in
       apt) apt-get -q update; apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
-      *) {{ ansible_pkg_mgr }} -y install --downloadonly --disableexcludes=all {{ packages }} ;;
+      *) {{ ansible_pkg_mgr }} -y install --downloadonly --setopt='disable_excludes=all,*' {{ packages }} ;;
     esac
   vars:
     packages: "'kubeadm{{ kubernetes_of }}' 'kubelet{{ kubernetes_of }}' 'kubectl{{ kubernetes_of }}'"
   environment:
-    DEBIAN_FRONTEND: noninteractive
+    - DEBIAN_FRONTEND: noninteractive
+    - "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   changed_when: false
   when: not kubernetes_bundle.stat.exists
   tags: [stage, stage-back]

@@ -18,13 +18,18 @@
         state: directory
         mode: "0755"
 
+    # apt's own program knows its proxy and its certificates, and a new machine may have no curl.
     - name: Download the repository's key
-      get_url:
+      shell:
+        cmd: |
+          set -e
+          rm -f "$key.new"
+          /usr/lib/apt/apt-helper -o APT::Sandbox::User=root download-file "$url" "$key.new"
+          chmod 644 "$key.new"
+          mv "$key.new" "$key"
+      environment:
         url: "{{ kubernetes_repository }}/deb/Release.key"
-        dest: "/etc/apt/keyrings/{{ kubernetes_repository_name }}.asc"
-        mode: "0644"
-        force: true
-        timeout: 60
+        key: "/etc/apt/keyrings/{{ kubernetes_repository_name }}.asc"
       when: kubernetes_listed.rc != 0
 
     - name: List the repository

@@ -5,8 +5,9 @@
       {{ lookup('file', 'packages.sh') }}
       download {{ patch_packages | map('quote') | join(' ') }}
   environment:
-    manager: "{{ patch_manager }}"
-    named: "{{ patch_named_packages | join(' ') }}"
+    - manager: "{{ patch_manager }}"
+      named: "{{ patch_named_packages | join(' ') }}"
+    - "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   tags: download
 
 # In a session of its own: it comes to its end also when kopsrun or the connection does not.
@@ -18,8 +19,9 @@
       setsid -w flock -o $state sh -c {{ lookup('file', 'packages.sh') | quote }}'
       install "$@"' sh {{ patch_packages | map('quote') | join(' ') }} </dev/null >>$state/log 2>&1 || { tail -n 5 $state/log >&2; exit 1; }
   environment:
-    manager: "{{ patch_manager }}"
-    named: "{{ patch_named_packages | join(' ') }}"
+    - manager: "{{ patch_manager }}"
+      named: "{{ patch_named_packages | join(' ') }}"
+    - "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
   tags: install
 
 # The answer is quicker than the reboot that way. kopsrun waits for the machine.

@@ -21,10 +21,15 @@ use tokio_util::sync::CancellationToken;
 /// The unfinished copy has a leading dot, so that no kubelet reads it as a manifest. Step files have this text as `kopsrun_copy_whole`.
 const COPY_WHOLE: &str = r#"copy_whole() {
   unfinished=${2%/*}/.${2##*/}.new
-  cp -pL -- "$1" "$unfinished" && { [ -z "${3-}" ] || chmod "$3" "$unfinished"; } && sync "$unfinished" && mv -fT -- "$unfinished" "$2" && return
+  cp -pL -- "$1" "$unfinished" && { [ -z "${3-}" ] || chmod "$3" "$unfinished"; } && sync "$unfinished" && mv -fT -- "$unfinished" "$2" &&
+    { restorecon "$2" 2>/dev/null || true; } && return
   rm -f -- "$unfinished"
   return 1
 }"#;
+
+/// A shell command. kubeadm would send its own requests through a proxy of `/etc/environment`, and copy that into the manifests.
+/// Step files have this text as `kopsrun_without_proxy`.
+pub(crate) const WITHOUT_PROXY: &str = "unset http_proxy https_proxy no_proxy all_proxy ftp_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY ALL_PROXY FTP_PROXY";
 
 /// A step file and the run that it is for.
 #[derive(Clone, Copy)]
@@ -94,9 +99,10 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
     request.source = PlaySource::Playbooks(vec![file.playbook]);
     // The step files refuse to run without it.
     (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
-    request
-        .extra_vars
-        .extend(vars([("kopsrun_copy_whole", Json::from(COPY_WHOLE))]));
+    request.extra_vars.extend(vars([
+        ("kopsrun_copy_whole", Json::from(COPY_WHOLE)),
+        ("kopsrun_without_proxy", Json::from(WITHOUT_PROXY)),
+    ]));
     request.roles_path.splice(0..0, file.roles);
     request.system_path = true;
     request

@@ -1,17 +1,24 @@
 //! The inventory's manifests of add-ons.
 
 use crate::engine::StepFailure;
-use kopsrun_language::yaml;
+use kopsrun_language::yaml::{self, YamlNode};
 use kopsrun_safe_types::secret::Secret;
 use sha2::{Digest, Sha256};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NetworkAddOn {
+    Flannel,
+    Calico,
+    Cilium,
+}
+
 #[derive(Clone)]
 pub(crate) struct ManifestText {
     pub(crate) path: PathBuf,
-    /// `Network` of flannel's configuration, if this is its manifest.
-    pub(crate) flannel_network: Option<String>,
+    /// The addresses that it gives to pods, if it is of a network add-on that kopsrun knows.
+    pub(crate) pod_ranges: Vec<(NetworkAddOn, String)>,
     /// It may have Secrets.
     pub(crate) text: Secret<String>,
 }
@@ -38,15 +45,68 @@ pub(crate) fn read_manifests<'a>(
         }
         Ok(ManifestText {
             path: path.clone(),
-            flannel_network: documents.iter().find_map(find_flannel_network),
+            pod_ranges: documents.iter().flat_map(find_pod_ranges).collect(),
             text: Secret::new(text),
         })
     });
     each.collect()
 }
 
-fn find_flannel_network(document: &yaml::YamlNode) -> Option<String> {
-    let text = document.get("data")?.get("net-conf.json")?.as_str()?;
-    let configuration: serde_json::Value = serde_json::from_str(text).ok()?;
-    configuration["Network"].as_str().map(str::to_owned)
+/// All values at a path of keys. A list stands for its items.
+fn select<'a>(node: &'a YamlNode, path: &[&str]) -> Vec<&'a YamlNode> {
+    match (node.as_seq(), path) {
+        (Some(items), _) => items.iter().flat_map(|item| select(item, path)).collect(),
+        (None, []) => vec![node],
+        (None, [key, rest @ ..]) => node
+            .get(key)
+            .map(|inner| select(inner, rest))
+            .unwrap_or_default(),
+    }
+}
+
+fn find_pod_ranges(object: &YamlNode) -> Vec<(NetworkAddOn, String)> {
+    let texts = |path: &[&str]| {
+        Vec::from_iter(
+            select(object, path)
+                .into_iter()
+                .filter_map(YamlNode::as_str),
+        )
+    };
+    let of = |add_on, ranges: Vec<&str>| {
+        let ranges = ranges.into_iter().flat_map(str::split_whitespace);
+        Vec::from_iter(ranges.map(|range| (add_on, range.to_owned())))
+    };
+    match texts(&["kind"]).concat().as_str() {
+        "List" => select(object, &["items"])
+            .into_iter()
+            .flat_map(find_pod_ranges)
+            .collect(),
+        "Installation" => of(
+            NetworkAddOn::Calico,
+            texts(&["spec", "calicoNetwork", "ipPools", "cidr"]),
+        ),
+        "DaemonSet" => {
+            let variables = select(object, &["spec", "template", "spec", "containers", "env"]);
+            let pools = variables.into_iter().filter_map(|one| {
+                (one.get("name")?.as_str()? == "CALICO_IPV4POOL_CIDR")
+                    .then_some(one.get("value")?.as_str()?)
+            });
+            of(NetworkAddOn::Calico, pools.collect())
+        }
+        // In its other modes, Cilium takes the ranges from Kubernetes or from a cloud.
+        "ConfigMap" if texts(&["data", "ipam"]) == ["cluster-pool"] => of(
+            NetworkAddOn::Cilium,
+            texts(&["data", "cluster-pool-ipv4-cidr"]),
+        ),
+        "ConfigMap" => {
+            let flannel: serde_json::Value =
+                serde_json::from_str(&texts(&["data", "net-conf.json"]).concat())
+                    .unwrap_or_default();
+            of(
+                NetworkAddOn::Flannel,
+                Vec::from_iter(flannel["Network"].as_str()),
+            )
+        }
+        _ => Vec::new(),
+    }
 }

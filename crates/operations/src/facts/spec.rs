@@ -50,7 +50,7 @@ pub struct ClusterSpec {
     /// Hosts that take pods. Some may be in `control_plane_hosts` too.
     pub workers: Vec<String>,
     /// Files on the controller.
-    pub network_manifest: Option<PathBuf>,
+    pub network_manifests: Vec<PathBuf>,
     pub addon_manifests: Vec<PathBuf>,
     pub cgroup_driver: String,
     /// Mappings that are merged over the configurations that kopsrun writes for kubeadm.
@@ -106,7 +106,7 @@ impl ClusterSpec {
 
     /// In the order in which they are applied.
     pub fn manifests(&self) -> impl Iterator<Item = &PathBuf> {
-        self.network_manifest.iter().chain(&self.addon_manifests)
+        self.network_manifests.iter().chain(&self.addon_manifests)
     }
 }
 
@@ -139,7 +139,10 @@ impl ClusterVariables<'_> {
             parse_version(&found)
                 .ok_or_else(|| wrong_value("kube_version", &found, "a full version such as 1.35.1"))
         });
-        let path = |name| Ok::<_, StepFailure>(self.text(name)?.map(|file| self.path(&file)));
+        let network = match self.value("kube_network_manifest")? {
+            Some(Json::String(file)) => vec![file],
+            _ => self.list("kube_network_manifest")?,
+        };
         let addons = self.list("kube_addon_manifests")?;
         Ok(ClusterSpec {
             version: version.transpose()?,
@@ -152,7 +155,7 @@ impl ClusterVariables<'_> {
             extra_names: self.list("supplementary_addresses_in_ssl_keys")?,
             control_plane_hosts: self.hosts.to_vec(),
             workers,
-            network_manifest: path("kube_network_manifest")?,
+            network_manifests: network.iter().map(|file| self.path(file)).collect(),
             addon_manifests: addons.iter().map(|file| self.path(file)).collect(),
             cgroup_driver: self.text_or("kubelet_cgroup_driver", "systemd")?,
             cluster_overrides: self.read_cluster_overrides()?,
@@ -301,7 +304,7 @@ mod tests {
     fn variables_are_read_as_kubespray_has_them() {
         let spec = ClusterSpec::from_variables(&json!({
             "kube_version": "v1.35.11",
-            "kube_network_manifest": "cni.yaml",
+            "kube_network_manifest": ["operator.yaml", "cni.yaml"],
             "kube_addon_manifests": ["/etc/more.yaml"],
             "loadbalancer_apiserver": { "address": "fd00::1", "port": "8443" },
         }))
@@ -312,7 +315,7 @@ mod tests {
         let manifests: Vec<_> = spec.manifests().collect();
         assert_eq!(
             manifests,
-            ["/site/cni.yaml", "/etc/more.yaml"].map(Path::new)
+            ["/site/operator.yaml", "/site/cni.yaml", "/etc/more.yaml"].map(Path::new)
         );
         let bare = ClusterSpec::from_variables(&json!({})).expect("a spec");
         assert_eq!(bare.endpoint.host_and_port(), "127.0.0.1:6443");

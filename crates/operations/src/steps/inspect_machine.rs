@@ -2,11 +2,13 @@
 
 use crate::engine::StepFailure;
 use crate::facts::node;
+use crate::facts::template::node_system::USUAL_MODULES;
 use crate::facts::{kubelet, urls};
+use crate::steps::machine_rules::{KubeletMachine, READ_CGROUPS};
 use jiff::Timestamp;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{Node, machine_id};
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use kopsrun_health::{clock, disk};
 use std::time::Duration;
 
@@ -16,6 +18,10 @@ const CONNECT: Duration = Duration::from_secs(10);
 
 /// What one look at a machine gives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "findings that have nothing to do with each other"
+)]
 pub(crate) struct NewMachineInspection {
     pub(crate) id: String,
     /// How many seconds its clock is away from ours.
@@ -28,10 +34,20 @@ pub(crate) struct NewMachineInspection {
     pub(crate) systemd: bool,
     /// The authority of the cluster that a kubelet there has access to, in base64.
     pub(crate) authority: String,
+    pub(crate) kernel: Option<ReleaseVersion>,
+    pub(crate) has_cgroup_v1: bool,
+    /// Of those that every node needs.
+    pub(crate) missing_modules: Vec<&'static str>,
 }
+
+/// The cloud images of Red Hat's family have `br_netfilter` in a package of its own, which must fit the kernel that runs.
+pub(crate) const INSTALL_MODULES: &str = "install the modules of the running kernel: dnf install kernel-modules-extra-$(uname -r), or apt-get install linux-modules-extra-$(uname -r)";
 
 const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
 [ ! -d /run/systemd/system ] || echo systemd
+echo "kernel $(uname -r)"
+# A container has the modules of its host.
+for name in $modules; do [ -d /sys/module/$name ] || modprobe -qn $name || systemd-detect-virt -qc || echo "lacks $name"; done 2>/dev/null
 [ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
   awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
   ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
@@ -40,7 +56,15 @@ const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
 impl NewMachineInspection {
     pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
-        let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
+        let modules = format!("modules='{}'", USUAL_MODULES.join(" "));
+        let script = [
+            clock::SCRIPT,
+            disk::FUNCTION,
+            READ_CGROUPS,
+            &modules,
+            SCRIPT,
+        ]
+        .join("\n");
         let (text, kernel, authority) = tokio::join!(
             remote.script(&script),
             remote.read_kernel(),
@@ -68,10 +92,32 @@ impl NewMachineInspection {
                 "id" => look.id = value.to_owned(),
                 "swap" => look.swaps_at_boot = true,
                 "systemd" => look.systemd = true,
+                "kernel" => look.kernel = ReleaseVersion::parse(value),
+                "cgroup-v1" => look.has_cgroup_v1 = true,
+                "lacks" => look
+                    .missing_modules
+                    .extend(USUAL_MODULES.iter().find(|name| **name == value)),
                 _ => {}
             }
         }
         look
+    }
+
+    /// The machine as it will be with this kubelet and containerd.
+    pub(crate) fn for_rules(
+        &self,
+        host: &str,
+        (kubelet, containerd): (ReleaseVersion, Option<ReleaseVersion>),
+        allows_cgroup_v1: bool,
+    ) -> KubeletMachine {
+        KubeletMachine {
+            host: host.to_owned(),
+            kubelet,
+            kernel: self.kernel,
+            containerd,
+            refuses_cgroups: self.has_cgroup_v1 && !allows_cgroup_v1,
+            ..KubeletMachine::default()
+        }
     }
 
     /// The machine works for a cluster that isn't that of this kubeconfig.
@@ -95,6 +141,12 @@ impl NewMachineInspection {
         }
         if !self.systemd {
             problems.push("systemd is not running, but the kubelet needs it".to_owned());
+        }
+        if !self.missing_modules.is_empty() {
+            problems.push(format!(
+                "its kernel lacks {}; {INSTALL_MODULES}",
+                self.missing_modules.join(" and ")
+            ));
         }
         if self.skew > clock::LIMIT.as_secs() {
             problems.push(format!(
@@ -138,6 +190,28 @@ pub(crate) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rules_of_a_version_hold_for_a_new_machine() {
+        let text = "systemd\ncgroup-v1\nkernel 6.12.0-55.el10.x86_64\nlacks br_netfilter\nlacks $(reboot)\n";
+        let look = NewMachineInspection::read(text, [Timestamp::now(); 2]);
+        let problems = look.problems("node7", &[], false).join("\n");
+        assert!(
+            problems.contains("lacks br_netfilter; install"),
+            "{problems}"
+        );
+        let version = ReleaseVersion::parse("1.37.2").expect("a version");
+        let apply = |allows_cgroup_v1| {
+            let machine = look.for_rules(
+                "node7",
+                (version, ReleaseVersion::parse("1.6.20~ds1")),
+                allows_cgroup_v1,
+            );
+            crate::steps::machine_rules::apply(&[machine], version)
+        };
+        assert!(apply(false).expect_err("refused").hints[0].starts_with("node7: has cgroup v1"));
+        assert!(apply(true).expect("notes")[0].contains("containerd older than 2.3"));
+    }
 
     #[test]
     fn unfit_machine_is_reported_before_any_change() {

@@ -1,6 +1,7 @@
 //! Steps that several operations share, with what they read for themselves.
 
 pub(crate) mod change_settings;
+pub(crate) mod closed_ports;
 pub mod create;
 pub(crate) mod credentials;
 pub mod drain;
@@ -10,6 +11,7 @@ pub mod join;
 pub(crate) mod kubespray;
 pub(crate) mod labels_taints;
 pub(crate) mod leave;
+pub(crate) mod machine_rules;
 pub mod maintenance_cordon;
 pub mod members;
 pub(crate) mod membership;

@@ -20,7 +20,7 @@ pub(crate) const USUAL_SYSCTLS: [(&str, &str); 9] = [
     ("net.bridge.bridge-nf-call-iptables", "1"),
     ("net.bridge.bridge-nf-call-ip6tables", "1"),
 ];
-const USUAL_MODULES: [&str; 2] = ["overlay", "br_netfilter"];
+pub(crate) const USUAL_MODULES: [&str; 2] = ["overlay", "br_netfilter"];
 /// Of pkgs.k8s.io.
 pub(crate) const KUBERNETES_PACKAGES: [&str; 5] = [
     "kubelet",

@@ -12,7 +12,9 @@ use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
 use crate::facts::etcd::status;
 use crate::facts::settings::{items, to_text};
 use crate::facts::spec::ClusterSpec;
-use crate::facts::{encryption_faults, node};
+use crate::facts::{encryption_faults, kubespray_variables, node};
+use crate::steps::create::prepare::has_own_packages;
+use crate::steps::machine_rules;
 use futures::future::try_join_all;
 use kopsrun_cluster::kube::KubeClient;
 
@@ -68,6 +70,14 @@ pub(super) async fn read_settings(
         }
     }
     (found.problems, found.notes) = (drift.refusals, drift.notes);
+    if has_own_packages(site) {
+        found
+            .notes
+            .extend(kubespray_variables::warn_of_unused(site, &all));
+    }
+    found
+        .notes
+        .extend(machine_rules::warn_of_ipvs(&spec.proxy_overrides));
     compare_kubelets(live, kube, spec, &nodes, &mut found).await?;
     if let Some(wanted) = spec.encrypts_secrets {
         let planes = nodes.iter().filter(|host| spec.is_plane(host));

@@ -12,6 +12,7 @@ use crate::engine::groups;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::etcd::status;
+use crate::facts::package_manager;
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::facts::{machine, node};
 use crate::steps::lock_cluster;
@@ -191,6 +192,9 @@ async fn read_hosts(
             why.hint(format!("repair the host, or exclude it: {limit}"))
         };
         let packages = HostPackages::open(&cx.site, host, options)
+            .await
+            .map_err(leave_out)?;
+        package_manager::wait_until_free(&packages.remote, cx.wait())
             .await
             .map_err(leave_out)?;
         let state = packages

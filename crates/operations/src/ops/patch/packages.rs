@@ -5,6 +5,7 @@ use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
+use crate::facts::proxy::{self, ProxyEnvironment};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ProcessSelector;
 use kopsrun_cluster::quote;
@@ -90,6 +91,7 @@ fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFa
 pub(super) struct HostPackages {
     pub(super) remote: RemoteHost,
     functions: String,
+    proxy: ProxyEnvironment,
     /// As the inventory names it; mostly empty.
     manager: String,
     named: Vec<String>,
@@ -112,6 +114,7 @@ impl HostPackages {
         Ok(Self {
             remote: site.host(host).await?,
             functions,
+            proxy: proxy::for_packages(site, host)?,
             manager,
             named: options.packages.clone(),
         })
@@ -120,7 +123,7 @@ impl HostPackages {
     pub(super) async fn call(&self, line: &str) -> Result<String, StepFailure> {
         Ok(self
             .remote
-            .script(&format!("{}\n{line}", self.functions))
+            .script_with(&self.proxy, &format!("{}\n{line}", self.functions))
             .await?)
     }
 
@@ -219,6 +222,7 @@ impl HostPackages {
     ) -> Result<(), StepFailure> {
         let names = Vec::from_iter(updates.iter().map(|update| &update.name));
         let variables = vars([
+            proxy::step_variable(&cx.site, [&*self.remote.name])?,
             ("patch_manager", json!(self.manager)),
             ("patch_packages", json!(names)),
             ("patch_named_packages", json!(self.named)),

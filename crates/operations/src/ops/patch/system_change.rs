@@ -221,6 +221,10 @@ impl NodeChange for SystemChange {
         Box::pin(self.patch(rollout, target))
     }
 
+    fn list_package_hosts(&self) -> Vec<&str> {
+        self.hosts.keys().map(String::as_str).collect()
+    }
+
     fn note_service(
         &self,
         rollout: &RollingContext,

@@ -1,12 +1,12 @@
 //! What a version of Kubernetes needs of a machine, found before the first node is drained. The rules are in `machine_rules`.
 
 use super::kubernetes_change::UpgradeTarget;
-use super::machine_rules::{self, KubeletMachine};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::machine::{check_node_layout, read_machine};
-use crate::facts::node;
+use crate::facts::{node, settings};
+use crate::steps::machine_rules::{self, KubeletMachine, READ_CGROUPS};
 use crate::steps::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
 use kopsrun_cluster::ReleaseVersion;
@@ -18,8 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Prints a line for each finding, by the kubelet's `$settings`. Flags come without their values, which may be secret: those that kubeadm
 /// has written, and the others that the next kubelet gets.
-const READ: &str = r#"[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1
-grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
+const READ: &str = r#"grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
 [ ! -e /sys/fs/selinux/enforce ] || echo selinux
 names() { grep -v '^ *#' | grep -oE -e '--[a-z0-9_-]+' | tr _ - | sed "s/^--/$1 /"; }
 kubeadm=/var/lib/kubelet/kubeadm-flags.env
@@ -84,7 +83,7 @@ pub(super) async fn check(
             host: host.to_owned(),
             kubelet: target.before,
             kernel: ReleaseVersion::parse(&info.kernel_version),
-            containerd: containerd.and_then(|text| ReleaseVersion::parse(text.split('~').next()?)),
+            containerd: containerd.and_then(ReleaseVersion::parse),
             flags: next_flags(&found, &target.provisioner, route),
             refuses_cgroups: has("cgroup-v1") && !allows_cgroup_v1,
             skips_kubeadm: target.provisioner == NodeProvisioner::Kubeadm
@@ -97,7 +96,17 @@ pub(super) async fn check(
         })
     });
     let goal = route.last().copied().unwrap_or_default();
-    machine_rules::apply(&try_join_all(read).await?, goal)
+    let mut notes = machine_rules::apply(&try_join_all(read).await?, goal)?;
+    // A ConfigMap that can't be read is no reason to refuse an upgrade.
+    let proxy = settings::read_config_map(kube, settings::PROXY_CONFIGURATION).await;
+    notes.extend(
+        proxy
+            .ok()
+            .flatten()
+            .as_ref()
+            .and_then(machine_rules::warn_of_ipvs),
+    );
+    Ok(notes)
 }
 
 /// The lines of [`READ`], and those of the kubelet that runs.
@@ -114,7 +123,7 @@ async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<St
     let settings = quote(&Vec::from_iter(paths).join(" "));
     let mut lines = vec![
         remote
-            .script(&format!("settings={settings}; {READ}"))
+            .script(&format!("settings={settings}; {READ_CGROUPS}\n{READ}"))
             .await?,
     ];
     lines.extend(
@@ -149,11 +158,10 @@ fn next_flags(
 
 /// By the cluster's settings for kubelets, and the preflight errors that are ignored.
 fn kubeadm_allows_cgroup_v1(shared: &str, ignored: &str) -> bool {
-    let mut ignored = ignored.split(|c: char| !c.is_ascii_alphanumeric());
     shared
         .lines()
         .any(|line| line.trim_end() == "failCgroupV1: false")
-        && ignored.any(|name| name == "all" || name.eq_ignore_ascii_case("SystemVerification"))
+        && machine_rules::skips_system_verification(ignored)
 }
 
 #[cfg(test)]

@@ -217,6 +217,12 @@ impl NodeChange for KubernetesChange {
         })
     }
 
+    fn list_package_hosts(&self) -> Vec<&str> {
+        self.hosts_by_provisioner()
+            .remove(&NodeProvisioner::Kubeadm)
+            .unwrap_or_default()
+    }
+
     fn is_rollback(&self) -> bool {
         self.back
     }

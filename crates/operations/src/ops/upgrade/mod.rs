@@ -9,7 +9,6 @@ mod follow_step;
 mod hand_edits;
 mod inspect_machines;
 mod kubernetes_change;
-mod machine_rules;
 mod plan;
 mod programs;
 mod provisioner;

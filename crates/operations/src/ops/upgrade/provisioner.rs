@@ -3,6 +3,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::proxy;
 use crate::steps::create::prepare::has_own_packages;
 use crate::steps::kubespray;
 use crate::steps::provisioner::NodeProvisioner;
@@ -73,7 +74,7 @@ impl NodeProvisioner {
     ) -> Result<(), StepFailure> {
         let Self::Kubespray(kubespray) = self else {
             let parts = self.parts(software);
-            return parts.run(hosts, part.tag(), software.vars()).await;
+            return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
         };
         let (names, limit) = match part {
             // It wants to know all machines, whichever is upgraded.
@@ -101,7 +102,7 @@ impl NodeProvisioner {
             .into_iter()
             .try_for_each(|part| {
                 self.parts(software)
-                    .check(host, part.tag(), software.vars())
+                    .check(host, part.tag(), software.vars(host)?)
             })
     }
 
@@ -115,11 +116,12 @@ impl NodeProvisioner {
 }
 
 impl SoftwareTarget<'_> {
-    fn vars(self) -> IndexMap<String, Value> {
-        vars([
+    fn vars(self, hosts: &str) -> Result<IndexMap<String, Value>, StepFailure> {
+        Ok(vars([
+            proxy::step_variable(&self.cx.site, hosts.split(','))?,
             ("kube_version", json!(self.version)),
             ("kubernetes_first", json!(self.first)),
-        ])
+        ]))
     }
 
     /// It writes the version as the inventory does, and leaves the pods to us.

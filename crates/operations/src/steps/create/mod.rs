@@ -3,6 +3,7 @@
 //! Nothing is ever reset. Each machine is marked before it is changed, and an interrupted `kubeadm init` or `kubeadm join` is
 //! repeated on what it left. The marks go when the cluster is verified.
 
+mod check_ports;
 mod create_context;
 pub(crate) mod kubeadm_config;
 mod local_balancer;
@@ -116,7 +117,7 @@ pub(crate) async fn observe(
             preparation: None,
         });
     }
-    preconditions::check_machines(&creation, &states).await?;
+    let inspections = preconditions::check_machines(&creation, &states).await?;
     let mut notes = plan_notes::describe_cluster(&creation);
     if presence != ClusterPresence::Absent {
         notes.push(format!(
@@ -128,6 +129,10 @@ pub(crate) async fn observe(
     notes.extend(bundles.notes());
     let preparation = MachinePreparation::for_creation(&creation, bundles);
     preparation.check_step_file()?;
+    notes.extend(preconditions::check_rules(&creation, &preparation, &inspections).await?);
+    if states.iter().all(|state| state.traces.is_empty()) {
+        notes.extend(check_ports::check_ports(&creation).await?);
+    }
     Ok(CreationFindings {
         context: creation,
         notes,

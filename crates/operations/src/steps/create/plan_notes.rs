@@ -1,6 +1,7 @@
 //! What the plan says about the new cluster: above all what can't be changed later.
 
 use super::create_context::CreateContext;
+use crate::facts::kubespray_variables;
 use crate::wording::count_of;
 use host::suggestions::nearest;
 
@@ -47,6 +48,10 @@ pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
             variables.keys().map(|name| &**name),
         )));
     }
+    notes.extend(kubespray_variables::warn_of_unused(
+        &creation.cx.site,
+        &creation.spec.hosts(),
+    ));
     notes
 }
 

@@ -4,18 +4,20 @@ use super::create_context::{CreateContext, PlannedNode};
 use super::kubeadm_config::OLDEST_MINOR;
 use super::local_balancer::has_other_nginx;
 use super::machine_state::CreationState;
-use super::ranges::{AddressRange, check_flannel, check_overlap, read_ranges};
+use super::prepare::MachinePreparation;
+use super::ranges::{AddressRange, check_add_on, check_overlap, read_ranges};
 use super::{ClusterPresence, ClusterSeed, RESET};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::facts::host::has_path;
+use crate::facts::kubespray_variables;
 use crate::facts::manifests::read_manifests;
 use crate::facts::node::kubeconfig::is_plain;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::steps::inspect_machine::NewMachineInspection;
+use crate::steps::machine_rules;
 use futures::future::try_join_all;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 pub(super) fn check_inventory(
@@ -24,10 +26,11 @@ pub(super) fn check_inventory(
     has_seed: bool,
 ) -> Result<(), StepFailure> {
     check_layout(spec, &groups::list_group(site).unwrap_or_default())?;
+    kubespray_variables::refuse_unsupported(site, &spec.hosts())?;
     if has_seed {
         return Ok(());
     }
-    if spec.network_manifest.is_none() {
+    if spec.network_manifests.is_empty() {
         return Err(StepFailure::new("the inventory has no `kube_network_manifest`, and no node becomes Ready without a network add-on")
             .hint("download the manifest of flannel, Calico or Cilium, put it beside the inventory, and set: kube_network_manifest: FILE"));
     }
@@ -102,11 +105,11 @@ pub(super) fn check_origin(
     }
 }
 
-/// All problems of all machines at once.
+/// All problems of all machines at once. Returns, by host, what was read of those that have not joined yet.
 pub(super) async fn check_machines(
     creation: &CreateContext,
     states: &[CreationState],
-) -> Result<(), StepFailure> {
+) -> Result<BTreeMap<String, NewMachineInspection>, StepFailure> {
     if !creation.documents.cluster["etcd"]["external"].is_null() {
         return Err(StepFailure::new(
             "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
@@ -125,22 +128,33 @@ pub(super) async fn check_machines(
             "to discard it instead, run on all its machines: {RESET}"
         )));
     }
-    let ranges = read_ranges(&creation.documents.cluster["networking"])?;
+    let mut ranges = read_ranges(&creation.documents.cluster["networking"])?;
     // A restored cluster keeps its ranges, good or bad.
+    let network = creation
+        .spec
+        .network_manifests
+        .iter()
+        .filter(|_| !creation.has_seed());
+    let manifests = read_manifests(network)?;
     if !creation.has_seed() {
         check_overlap(&ranges)?;
-        for manifest in read_manifests(&creation.spec.network_manifest)? {
-            check_flannel(&ranges, &manifest)?;
-        }
+    }
+    for manifest in &manifests {
+        let own = check_add_on(&ranges, manifest)?;
+        ranges.extend(own);
     }
     let mut open = Vec::from_iter(&creation.nodes);
     open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));
     let found = try_join_all(
-        open.into_iter()
+        open.iter()
             .map(|node| list_problems(creation, node, &ranges)),
     )
     .await?;
-    let mut problems = found.concat();
+    let (mut inspections, mut problems) = (BTreeMap::new(), Vec::new());
+    for (node, (inspection, own)) in open.iter().zip(found) {
+        inspections.insert(node.host().to_owned(), inspection);
+        problems.extend(own);
+    }
     for (index, node) in creation.nodes.iter().enumerate() {
         let id = state_of(node).map(CreationState::machine_id);
         for other in &creation.nodes[..index] {
@@ -155,7 +169,7 @@ pub(super) async fn check_machines(
         }
     }
     if problems.is_empty() {
-        Ok(())
+        Ok(inspections)
     } else {
         Err(StepFailure {
             message: "the machines can't form a cluster yet".to_owned(),
@@ -164,19 +178,43 @@ pub(super) async fn check_machines(
     }
 }
 
+/// Returns notes for the plan.
+///
+/// # Errors
+/// A machine can't get its packages, or its kubelet wouldn't start.
+pub(super) async fn check_rules(
+    creation: &CreateContext,
+    preparation: &MachinePreparation,
+    inspections: &BTreeMap<String, NewMachineInspection>,
+) -> Result<Vec<String>, StepFailure> {
+    let runtimes = preparation.check_sources().await?;
+    let machines = creation.nodes.iter().filter_map(|node| {
+        let allows_cgroup_v1 = creation.documents.kubelet["failCgroupV1"] == false
+            && machine_rules::skips_system_verification(
+                &node.registration.ignored_errors.join(","),
+            );
+        let versions = (creation.version, runtimes.get(node.host()).copied());
+        Some(
+            inspections
+                .get(node.host())?
+                .for_rules(node.host(), versions, allows_cgroup_v1),
+        )
+    });
+    let mut notes = machine_rules::apply(&Vec::from_iter(machines), creation.version)?;
+    notes.extend(machine_rules::warn_of_ipvs(&creation.documents.proxy));
+    Ok(notes)
+}
+
 async fn list_problems(
     creation: &CreateContext,
     node: &PlannedNode,
     ranges: &[(&str, AddressRange<'_>)],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<(NewMachineInspection, Vec<String>), StepFailure> {
     let (own, address) = (&node.registration, &node.registration.address);
     let accepts_swap = creation.documents.kubelet["failSwapOn"] == false;
     let inspection = NewMachineInspection::read_from(&node.remote).await?;
     let mut problems = inspection.problems(&own.name, &[], accepts_swap);
     let remote = &node.remote;
-    if !has_path(remote, "/usr/bin/apt-get").await? && !has_path(remote, "/usr/bin/dnf").await? {
-        problems.push("it has neither apt nor dnf".to_owned());
-    }
     // An empty machine may lack `ip`.
     let interfaces = remote
         .query(&["ip", "-o", "addr", "show", "to", address])
@@ -203,7 +241,7 @@ async fn list_problems(
     for (variable, range) in ranges {
         if address.parse().is_ok_and(|address| range.contains(address)) {
             problems.push(format!(
-                "its address {address} is inside `{variable}` ({}): choose an unused range",
+                "its address {address} is inside {variable} ({}): choose an unused range",
                 range.text
             ));
         }
@@ -211,7 +249,7 @@ async fn list_problems(
     let problems = problems
         .iter()
         .map(|problem| format!("{}: {problem}", node.host()));
-    Ok(problems.collect())
+    Ok((inspection, problems.collect()))
 }
 
 #[cfg(test)]

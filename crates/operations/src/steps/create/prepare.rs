@@ -9,14 +9,16 @@ use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::facts::host::has_path;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use crate::facts::{api_route, node};
+use crate::facts::{api_route, node, package_manager, proxy};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion, HostBundle};
-use crate::wording::count_of;
-use futures::future::try_join_all;
+use crate::wording::{count_of, list_some};
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::ReleaseVersion;
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const TAG: &str = "prepare";
@@ -95,6 +97,52 @@ impl MachinePreparation {
         }
     }
 
+    /// Returns, by host, the version of containerd that it will have, where that is known now.
+    ///
+    /// # Errors
+    /// A machine that needs packages can't get them.
+    pub(crate) async fn check_sources(
+        &self,
+    ) -> Result<BTreeMap<String, ReleaseVersion>, StepFailure> {
+        let each = Vec::from_iter(self.hosts.iter().map(|host| self.check_sources_of(host)));
+        let (mut versions, mut failures) = (BTreeMap::new(), Vec::new());
+        for (host, found) in self.hosts.iter().zip(join_all(each).await) {
+            match found {
+                Ok(version) => versions.extend(version.map(|version| (host.clone(), version))),
+                Err(why) => failures.push((host, why)),
+            }
+        }
+        let mut failures = failures.into_iter();
+        let Some((_, mut first)) = failures.next() else {
+            return Ok(versions);
+        };
+        let others = list_some(failures.map(|(host, _)| host));
+        first.hints.extend(
+            (!others.is_empty())
+                .then(|| format!("these can't get their packages either: {others}")),
+        );
+        Err(first)
+    }
+
+    async fn check_sources_of(&self, host: &str) -> Result<Option<ReleaseVersion>, StepFailure> {
+        if !self.needs_work(host).await? {
+            return Ok(None);
+        }
+        let (site, remote) = (&self.cx.site, &self.cx.site.host(host).await?);
+        if !has_path(remote, "/usr/bin/apt-get").await? && !has_path(remote, "/usr/bin/dnf").await?
+        {
+            return Err(StepFailure::new(format!(
+                "{host}: it has neither apt nor dnf, and this cluster's nodes get packages"
+            ))
+            .hint("use a machine with Debian, Ubuntu or a system of Red Hat's family"));
+        }
+        if self.bundles.for_host(host).is_some() {
+            return Ok(None);
+        }
+        package_manager::check_repository(site, remote, self.version).await?;
+        package_manager::find_containerd(site, remote).await
+    }
+
     pub(crate) fn step(self: &Arc<Self>) -> SharedStep {
         let title = format!(
             "Install packages on {}",
@@ -149,7 +197,16 @@ impl MachinePreparation {
         let own = SETTINGS.iter().map(|name| (self.cx.site.value)(host, name));
         let own = own.collect::<Result<Vec<_>, _>>()?;
         let images = self.bundles.for_host(host).map(HostBundle::list_images);
-        let all = json!([own, self.list_variables(), self.balancer_of(host), images]);
+        let mut all = vec![
+            json!(own),
+            json!(self.list_variables()),
+            json!(self.balancer_of(host)),
+            json!(images),
+        ];
+        // Everybody on the machine can read the hash, so it has no password in it.
+        let proxy = proxy::for_packages(&self.cx.site, host)?;
+        all.extend(proxy.values().map(|value| json!(value.rsplit('@').next())));
+        let all = Json::from(all);
         Ok(hex::encode(Sha256::digest(all.to_string())))
     }
 
@@ -178,12 +235,18 @@ impl MachinePreparation {
         if !self.needs_work(host).await? {
             return Ok(());
         }
+        let (site, remote) = (&self.cx.site, self.cx.site.host(host).await?);
+        package_manager::wait_until_free(&remote, self.cx.wait()).await?;
         let bundle = self.bundles.for_host(host);
         if let Some(bundle) = bundle {
             bundle.copy_packages().await?;
         }
-        let has_bundle = ("node_has_bundle", json!(bundle.is_some()));
-        let variables = vars(self.list_variables().into_iter().chain([has_bundle]));
+        let own = [
+            ("node_has_bundle", json!(bundle.is_some())),
+            ("containerd_proxy", json!(proxy::for_runtime(site, host)?)),
+            proxy::step_variable(site, [host])?,
+        ];
+        let variables = vars(self.list_variables().into_iter().chain(own));
         self.step_file().run(host, TAG, variables).await.map_err(|why| match bundle {
             Some(_) => why,
             None => why.hint("the machine needs its distribution's package containerd, and must reach `kube_package_repository`"),
@@ -191,7 +254,6 @@ impl MachinePreparation {
         if let Some(bundle) = bundle {
             bundle.import_images().await?;
         }
-        let remote = self.cx.site.host(host).await?;
         if let Some((image, addresses)) = self.balancer_of(host) {
             local_balancer::write_files(&remote, image, &addresses).await?;
         }

@@ -1,11 +1,12 @@
 //! The address ranges of pods and services. They can't be changed once the cluster is begun.
 
 use crate::engine::StepFailure;
-use crate::facts::manifests::ManifestText;
+use crate::facts::manifests::{ManifestText, NetworkAddOn};
 use serde_json::Value as Json;
 use std::net::IpAddr;
 
-const PODS: &str = "kube_pods_subnet";
+const PODS: &str = "`kube_pods_subnet`";
+const SERVICES: &str = "`kube_service_addresses`";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AddressRange<'a> {
@@ -50,10 +51,7 @@ pub(super) fn read_ranges(
     networking: &Json,
 ) -> Result<Vec<(&'static str, AddressRange<'_>)>, StepFailure> {
     let mut ranges = Vec::new();
-    for (key, variable) in [
-        ("podSubnet", PODS),
-        ("serviceSubnet", "kube_service_addresses"),
-    ] {
+    for (key, variable) in [("podSubnet", PODS), ("serviceSubnet", SERVICES)] {
         for text in networking[key]
             .as_str()
             .into_iter()
@@ -61,7 +59,7 @@ pub(super) fn read_ranges(
         {
             let range = AddressRange::parse(text).ok_or_else(|| {
                 StepFailure::new(format!(
-                    "`{variable}` is '{text}', but must be a range such as 10.244.0.0/16"
+                    "{variable} is '{text}', but must be a range such as 10.244.0.0/16"
                 ))
             })?;
             ranges.push((variable, range));
@@ -75,7 +73,7 @@ pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), S
         let overlaps = |other: AddressRange<'_>| other.covers(*range) || range.covers(other);
         if let Some((name, other)) = ranges[..index].iter().find(|(_, other)| overlaps(*other)) {
             let why = format!(
-                "`{variable}` ({}) overlaps `{name}` ({})",
+                "{variable} ({}) overlaps {name} ({})",
                 range.text, other.text
             );
             return Err(StepFailure::new(why).hint("choose ranges that have no address in common"));
@@ -84,29 +82,56 @@ pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), S
     Ok(())
 }
 
-/// flannel's manifest has a range of its own, and flannel doesn't start on a node outside it. Calico and Cilium need no such match.
-pub(super) fn check_flannel(
+/// Returns the add-on's ranges that are beside those of `ranges`: no node may have an address in them either.
+///
+/// # Errors
+/// The manifest of a network add-on has a range that doesn't fit the cluster's.
+pub(super) fn check_add_on<'a>(
     ranges: &[(&str, AddressRange<'_>)],
-    manifest: &ManifestText,
-) -> Result<(), StepFailure> {
-    let Some(network) = &manifest.flannel_network else {
-        return Ok(());
-    };
-    let is_pods = |one: &&(&str, AddressRange<'_>)| one.0 == PODS && one.1.first.is_ipv4();
-    match (ranges.iter().find(is_pods), AddressRange::parse(network)) {
-        (Some((_, pods)), Some(flannel)) if !flannel.covers(*pods) => {
-            Err(StepFailure::new(format!(
-                "`{PODS}` is {}, but flannel's manifest has the range {network}",
-                pods.text
-            ))
-            .hint(format!(
-                "in {}, set \"Network\": \"{}\"",
+    manifest: &'a ManifestText,
+) -> Result<Vec<(&'static str, AddressRange<'a>)>, StepFailure> {
+    let mut others = Vec::new();
+    for (add_on, text) in &manifest.pod_ranges {
+        let Some(own) = AddressRange::parse(text) else {
+            continue;
+        };
+        let find = |variable| {
+            let mut all = ranges.iter().copied();
+            all.find(|(name, range)| {
+                *name == variable && range.first.is_ipv4() == own.first.is_ipv4()
+            })
+        };
+        let Some((_, pods)) = find(PODS) else {
+            continue;
+        };
+        let advise = |why: StepFailure| {
+            why.hint(format!(
+                "in {}, replace {text} with {}",
                 manifest.path.display(),
                 pods.text
-            )))
+            ))
+        };
+        let differs = |name| {
+            Err(advise(StepFailure::new(format!(
+                "{PODS} is {}, but {name}'s manifest has the range {text}",
+                pods.text
+            ))))
+        };
+        match add_on {
+            // flannel doesn't start on a node whose range is outside its own.
+            NetworkAddOn::Flannel if !own.covers(pods) => return differs("flannel"),
+            // Calico's operator refuses a pool outside the cluster's range, and kube-proxy would take its pods for outside clients.
+            NetworkAddOn::Calico if !pods.covers(own) => return differs("Calico"),
+            NetworkAddOn::Cilium if !pods.covers(own) => {
+                let pool = ("Cilium's range for pods", own);
+                check_overlap(&Vec::from_iter(find(SERVICES).into_iter().chain([pool])))
+                    .map_err(advise)?;
+                others.push(pool);
+            }
+            _ => {}
         }
-        _ => Ok(()),
     }
+    Ok(others)
 }
 
 #[cfg(test)]
@@ -138,18 +163,51 @@ mod tests {
         assert!(!is_accepted("10.244.128.0/18") && !is_accepted("10.0.0.0/8"));
     }
 
-    #[test]
-    fn flannels_range_has_to_cover_the_pods() {
+    /// The number of further ranges, or the refusal.
+    fn check_manifest(text: &str, pods: &str) -> Result<usize, String> {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let text =
-            "kind: ConfigMap\ndata:\n  net-conf.json: |\n    {\"Network\": \"10.244.0.0/16\"}\n";
         std::fs::write(&file, text).expect("written");
         let manifests = read_manifests([&file.path().to_owned()]).expect("a manifest");
-        let is_accepted = |pods: &str| {
-            let networking = json!({ "podSubnet": pods });
-            check_flannel(&read_ranges(&networking).expect("ranges"), &manifests[0]).is_ok()
-        };
+        let networking = json!({ "podSubnet": pods, "serviceSubnet": "10.96.0.0/12" });
+        let checked = check_add_on(&read_ranges(&networking).expect("ranges"), &manifests[0]);
+        checked
+            .map(|others| others.len())
+            .map_err(|why| why.message)
+    }
+
+    #[test]
+    fn flannels_range_has_to_cover_the_pods() {
+        let text =
+            "kind: ConfigMap\ndata:\n  net-conf.json: |\n    {\"Network\": \"10.244.0.0/16\"}\n";
+        let is_accepted = |pods| check_manifest(text, pods).is_ok();
         assert!(is_accepted("10.244.0.0/16") && is_accepted("10.244.0.0/18"));
         assert!(!is_accepted("10.50.0.0/16") && !is_accepted("10.244.0.0/15"));
+    }
+
+    #[test]
+    fn calicos_pools_have_to_be_inside_the_pods_range() {
+        for text in [
+            "{kind: Installation, spec: {calicoNetwork: {ipPools: [{cidr: 192.168.0.0/16}]}}}",
+            "{kind: List, items: [{kind: DaemonSet, spec: {template: {spec: {containers: [{env: [{name: CALICO_IPV4POOL_CIDR, value: 192.168.0.0/16}]}]}}}}]}",
+        ] {
+            assert_eq!(check_manifest(text, "192.168.0.0/15"), Ok(0));
+            assert!(check_manifest(text, "10.244.0.0/16").is_err_and(|why| why.contains("Calico")));
+        }
+    }
+
+    #[test]
+    fn ciliums_pool_may_differ_but_not_contain_the_services() {
+        let check = |mode: &str, pool: &str| {
+            let text = format!(
+                "{{kind: ConfigMap, data: {{ipam: {mode}, cluster-pool-ipv4-cidr: {pool}}}}}"
+            );
+            check_manifest(&text, "10.244.0.0/16")
+        };
+        assert!(
+            check("cluster-pool", "10.0.0.0/8")
+                .is_err_and(|why| why.contains("overlaps `kube_service_addresses`"))
+        );
+        assert_eq!(check("cluster-pool", "172.20.0.0/16"), Ok(1));
+        assert_eq!(check("kubernetes", "10.0.0.0/8"), Ok(0));
     }
 }

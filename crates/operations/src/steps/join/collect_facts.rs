@@ -70,6 +70,7 @@ pub(super) async fn read_machine(
         who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,
         id: look.id.clone(),
+        inspection: look.clone(),
         plan: MachinePlan::default(),
         is_prepared: AtomicBool::default(),
         // With wrong ones the plan refuses the machine.

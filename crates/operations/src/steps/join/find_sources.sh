@@ -4,7 +4,7 @@
 export LC_ALL=C
 if [ ! -e /etc/debian_version ]; then
   for package in $packages; do
-    id=$(dnf -q repoquery --setopt=disable_excludes='*' --qf '%{repoid}\n' "${package%%=*}-${package#*=}" | head -n 1)
+    id=$(dnf -qy repoquery --setopt='disable_excludes=all,*' --qf '%{repoid}\n' "${package%%=*}-${package#*=}" | head -n 1)
     file=$(grep -lxF "[$id]" /etc/yum.repos.d/*.repo) && echo "${package%%=*}" $file "$(grep -o 'file:///[^ ]*' $file | cut -c 8- | xargs)"
   done
   exit 0

@@ -4,11 +4,12 @@ use super::machine_plan::MachinePlan;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::node;
 use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::{is_local, url_host};
+use crate::facts::{node, proxy};
+use crate::steps::inspect_machine::NewMachineInspection;
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::maintenance_cordon;
 use crate::steps::provisioner::NodeProvisioner;
@@ -32,6 +33,7 @@ pub(super) struct NewNode {
     pub(super) remote: RemoteHost,
     /// `/etc/machine-id`
     pub(super) id: String,
+    pub(super) inspection: NewMachineInspection,
     pub(super) marks: NodeMarks,
     pub(super) plan: MachinePlan,
     /// This run has proven it.
@@ -110,7 +112,13 @@ impl JoinContext {
             // A provisioner of the operator's has no other tags.
             _ => self.cx.step_file(STEP_FILE),
         };
-        file.run(&new_node.host, part, vars(variables)).await
+        let proxy = proxy::step_variable(&self.cx.site, [&*new_node.host])?;
+        file.run(
+            &new_node.host,
+            part,
+            vars(variables.into_iter().chain([proxy])),
+        )
+        .await
     }
 
     /// The node of its name, if that is on this very machine.

@@ -14,6 +14,7 @@ use crate::facts::template::node_files::{NodeFile, files_to_copy, is_verbatim};
 use crate::facts::template::node_system::{
     KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SystemQuery, USUAL_SYSCTLS,
 };
+use crate::steps::inspect_machine::INSTALL_MODULES;
 use crate::steps::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
 use kopsrun_backup::find_certificates::HostFile;
@@ -113,11 +114,14 @@ impl JoinContext {
             .iter()
             .filter(|(name, _)| !own.tools.contains_key(*name));
         plan.tools = lacking.map(|(_, package)| package.clone()).collect();
+        if own.manager.is_empty() && !plan.tools.is_empty() {
+            let names = Vec::from_iter(std::mem::take(&mut plan.tools)).join(", ");
+            plan.notes.push(format!("{host} has neither apt nor dnf, so it doesn't get these packages, which pods may need: {names}"));
+        }
         // The operator's playbook may install what is missing.
         if !matches!(self.provisioner, NodeProvisioner::Own(_)) {
             self.check_sysctls(host, &own)?;
-            self.check_requirements(new_node, &plan.files, saved)
-                .await?;
+            self.check_requirements(new_node, &plan, saved).await?;
         }
         let packages = plan.packages.missing.iter().map(|(name, one)| {
             if one.is_of_distribution && own.release != template.release {
@@ -263,10 +267,10 @@ impl JoinContext {
     async fn check_requirements(
         &self,
         new_node: &NewNode,
-        files: &[NodeFile],
+        plan: &MachinePlan,
         saved: &SavedSettings,
     ) -> Result<(), StepFailure> {
-        let (host, template) = (&new_node.host, &self.peer.system);
+        let (host, template, files) = (&new_node.host, &self.peer.system, &plan.files);
         let mut tests = Vec::new();
         let mut require = |test: String, what: String, hint: String| {
             tests.push((
@@ -279,8 +283,30 @@ impl JoinContext {
         }) {
             require(
                 format!("[ -d /sys/module/{name} ] || modprobe -n {name}"),
-                format!("the kernel module {name}, which {} uses", self.peer.remote.name),
-                "install the modules of the running kernel (kernel-modules-extra or linux-modules-extra)".to_owned(),
+                format!(
+                    "the kernel module {name}, which {} uses",
+                    self.peer.remote.name
+                ),
+                INSTALL_MODULES.to_owned(),
+            );
+        }
+        // Flatcar and its kin can't change /usr.
+        let paths = plan
+            .programs
+            .iter()
+            .map(|one| &*one.path)
+            .chain(files.iter().map(NodeFile::path));
+        for path in paths.filter(|path| !path.starts_with("/etc/") && !path.starts_with("/var/")) {
+            require(
+                format!(
+                    "f={}; d=$f; until [ -e \"$d\" ]; do d=${{d%/*}}; d=${{d:-/}}; done; [ \"$d\" = \"$f\" ] || [ -w \"$d\" ]",
+                    quote(path)
+                ),
+                format!("{path}, and its file system is read-only"),
+                format!(
+                    "{} has it there; use a machine with the same system as that node",
+                    self.peer.remote.name
+                ),
             );
         }
         for file in files {

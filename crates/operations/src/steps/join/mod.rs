@@ -2,6 +2,7 @@
 //! or the plan says why not.
 
 mod check_ports;
+mod check_rules;
 mod choose_template;
 mod collect_facts;
 #[cfg(test)]
@@ -174,6 +175,7 @@ pub(crate) async fn observe(
     if has_own_packages(&cx.site) && !request.is_unconfirmed {
         packages = install_packages::observe(cx, hosts, &node_join.version).await?;
     }
+    notes.extend(Box::pin(node_join.check_rules(&peer_node, packages.as_deref())).await?);
     Ok(JoinFindings {
         context: Arc::new(node_join),
         hosts: hosts.to_vec(),

@@ -5,6 +5,7 @@ use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::engine::host_files;
 use crate::facts::host::read_package_versions;
+use crate::facts::proxy;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::{KUBERNETES_PACKAGES, NodePackage};
 use crate::steps::create::prepare::has_own_packages;
@@ -83,11 +84,14 @@ impl JoinContext {
             offers = self
                 .peer
                 .remote
-                .script(&format!(
-                    "packages={}\n{}",
-                    quote(&exact.join(" ")),
-                    include_str!("find_sources.sh")
-                ))
+                .script_with(
+                    &proxy::for_packages(&self.cx.site, template)?,
+                    &format!(
+                        "packages={}\n{}",
+                        quote(&exact.join(" ")),
+                        include_str!("find_sources.sh")
+                    ),
+                )
                 .await?;
         }
         let offers = BTreeMap::from_iter(offers.lines().filter_map(|line| line.split_once(' ')));

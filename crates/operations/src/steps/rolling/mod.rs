@@ -10,12 +10,12 @@ pub(crate) use survey_pods::{AT_ONCE, survey_pods};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure, WaitControl, groups};
-use crate::facts::node;
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
+use crate::facts::{node, package_manager};
 use crate::steps::probe_pod::PodProbe;
 use crate::steps::reconfigure::Reconfigure;
 use crate::steps::{drain, maintenance_cordon, readiness};
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, try_join_all};
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_health::window::WeeklyHours;
@@ -89,6 +89,11 @@ pub(crate) trait NodeChange: Send + Sync {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()>;
 
+    /// The hosts on which it needs the package manager.
+    fn list_package_hosts(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
     /// The machine goes out of service, or is back.
     fn note_service(
         &self,
@@ -141,6 +146,19 @@ pub(crate) struct RolloutProgress {
 }
 
 impl RollingContext {
+    /// Before a download and before a drain: a node that waits for apt afterwards is out of service for nothing.
+    async fn wait_for_package_managers(
+        &self,
+        is_meant: impl Fn(&str) -> bool,
+    ) -> Result<(), StepFailure> {
+        let mut hosts = self.change.list_package_hosts();
+        hosts.retain(|host| is_meant(host));
+        let each = hosts.into_iter().map(async |host| {
+            package_manager::wait_until_free(&self.cx.site.host(host).await?, self.cx.wait()).await
+        });
+        try_join_all(Vec::from_iter(each)).await.map(drop)
+    }
+
     fn probe<'a>(&'a self, wait: WaitControl<'a>) -> PodProbe<'a> {
         PodProbe {
             site: &self.cx.site,

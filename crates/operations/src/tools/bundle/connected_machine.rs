@@ -5,6 +5,7 @@ use super::image_store::LOCAL_FLAG;
 use super::platform::MachinePlatform;
 use crate::engine::StepFailure;
 use crate::facts::copy_binary::{self, SHA256};
+use crate::facts::proxy::ProxyEnvironment;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::FileName;
@@ -18,12 +19,14 @@ pub(super) struct ConnectedMachine {
     directory: String,
     /// The variables of the script.
     settings: String,
+    proxy: ProxyEnvironment,
 }
 
 impl ConnectedMachine {
     /// `minor`: `v1.35`
     pub(super) async fn begin(
         remote: RemoteHost,
+        proxy: ProxyEnvironment,
         repository: &str,
         minor: &str,
     ) -> Result<Self, StepFailure> {
@@ -45,6 +48,7 @@ impl ConnectedMachine {
             platform,
             directory,
             settings,
+            proxy,
         })
     }
 
@@ -56,10 +60,14 @@ impl ConnectedMachine {
     async fn call(&self, line: &str) -> Result<Vec<String>, StepFailure> {
         let functions = include_str!("download.sh");
         let script = [&self.settings, SHA256, LOCAL_FLAG, functions, line].join("\n");
-        let printed = self.remote.script(&script).await.map_err(|mut why| {
-            why.message = why.message.replacen(" shell: non-zero return code:", "", 1);
-            why
-        })?;
+        let printed = self
+            .remote
+            .script_with(&self.proxy, &script)
+            .await
+            .map_err(|mut why| {
+                why.message = why.message.replacen(" shell: non-zero return code:", "", 1);
+                why
+            })?;
         Ok(printed.lines().map(str::to_owned).collect())
     }
 

@@ -3,7 +3,8 @@
 use super::image_name::ImageName;
 use crate::engine::StepFailure;
 use crate::facts::copy_binary;
-use kopsrun_cluster::RemoteHost;
+use crate::facts::proxy::WITH_RUNTIME_PROXY;
+use kopsrun_cluster::{RemoteHost, quote};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -57,18 +58,11 @@ impl NodeImageStore<'_> {
 
     /// The node can reach the image's registry or one of its mirrors. Only the manifest is fetched, and nothing is stored.
     pub(super) async fn can_pull(self, image: &ImageName) -> bool {
-        let image = image.to_string();
-        let fetch = [
-            "timeout",
-            "15",
-            "ctr",
-            "content",
-            "fetch-object",
-            "--hosts-dir",
-            "/etc/containerd/certs.d",
-            &image,
-        ];
-        self.remote.command(&fetch).await.is_ok()
+        let script = format!(
+            "{WITH_RUNTIME_PROXY}\nwith_runtime_proxy timeout 15 ctr content fetch-object --hosts-dir /etc/containerd/certs.d {}",
+            quote(&image.to_string())
+        );
+        self.remote.script(&script).await.is_ok()
     }
 
     /// In one stream. The source can make `target` store anything.

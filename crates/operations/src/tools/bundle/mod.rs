@@ -13,6 +13,7 @@ mod wanted_content;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::proxy::{self, ProxyEnvironment};
 use crate::facts::spec::ClusterSpec;
 use archive::{BundleArchive, BundleFile, BundleManifest};
 use connected_machine::ConnectedMachine;
@@ -77,7 +78,14 @@ pub async fn create_bundle(
     let name = format!(".kopsrun-bundle-{}", std::process::id());
     let collected = directory.entry(name);
     let made = async {
-        let machine = ConnectedMachine::begin(remote, &wanted.repository, &wanted.minor()).await?;
+        // The nodes' proxy is not that of a controller which the inventory doesn't list.
+        let proxy = if site.inventory.has_host(&options.host) {
+            proxy::for_packages(site, &options.host)?
+        } else {
+            ProxyEnvironment::new()
+        };
+        let machine =
+            ConnectedMachine::begin(remote, proxy, &wanted.repository, &wanted.minor()).await?;
         let download = download_content(&machine, &wanted, &collected, sink);
         let manifest = stop.run_until_cancelled(download).await;
         if let Err(why) = machine.remove_directory().await {

@@ -5,14 +5,13 @@ use super::image_name::{ContainerImages, ImageName};
 use super::platform::BundleFormat;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::package_manager::REPOSITORY;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::yaml;
 use serde_json::{Value as Json, json};
 use std::path::Path;
 use std::sync::Arc;
-
-const REPOSITORY: &str = "https://pkgs.k8s.io/core:/stable:";
 
 /// What kubeadm, the kubelet and the roles use beside Kubernetes' packages, which no longer depend on all of them.
 fn system_packages(format: BundleFormat) -> impl Iterator<Item = &'static str> {

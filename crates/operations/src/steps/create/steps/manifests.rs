@@ -29,7 +29,7 @@ pub(super) fn step(
         ManifestKind::Network => (
             "network",
             "Install the network add-on",
-            creation.spec.network_manifest.as_slice(),
+            creation.spec.network_manifests.as_slice(),
         ),
         ManifestKind::Addons => (
             "addons",

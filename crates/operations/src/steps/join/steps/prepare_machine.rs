@@ -5,6 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::copy_binary::SHA256;
 use crate::facts::host::read_checksums;
+use crate::facts::package_manager;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::NodeProgram;
@@ -152,6 +153,7 @@ impl JoinContext {
             &new_node.plan.files,
         );
         new_node.remote.remove(PROVEN).await?;
+        package_manager::wait_until_free(&new_node.remote, self.cx.wait()).await?;
         self.install_from_bundle(new_node).await?;
         self.place_files(new_node, &packages.sources).await?;
         let owners = |index: usize| {

@@ -141,6 +141,8 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
     if restarts.contains(&None) || wave.targets.iter().any(|target| target.is_node) {
         rollout.check_workloads(&wave.targets).await?;
     }
+    let is_in_wave = |host: &str| wave.targets.iter().any(|target| target.host == host);
+    rollout.wait_for_package_managers(is_in_wave).await?;
     // Those checks may have taken minutes.
     rollout.can_take_down(&wave.targets).await?;
     let each = wave.targets.iter().map(|target| async {

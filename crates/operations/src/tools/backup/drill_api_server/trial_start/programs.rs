@@ -4,6 +4,7 @@ use super::command::program_name;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::configuration::pod::split_image;
+use crate::facts::proxy::WITH_RUNTIME_PROXY;
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
 use kopsrun_cluster::machine::programs::UNPACK_IMAGE;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState};
@@ -14,7 +15,7 @@ use std::path::PathBuf;
 /// `crictl` asks the runtime, which knows its mirrors and credentials.
 const PULL: &str = r#"unpacked=$PWD; unpack "$image"
 if [ ! -s "$programs" ]; then
-  { crictl pull "$image" || ctr -n k8s.io images pull --hosts-dir /etc/containerd/certs.d "$image" || docker pull "$image"; } >pull.log 2>&1
+  { crictl pull "$image" || with_runtime_proxy ctr -n k8s.io images pull --hosts-dir /etc/containerd/certs.d "$image" || docker pull "$image"; } >pull.log 2>&1
   unpack "$image"
 fi
 [ -s "$programs" ] || { echo "the image $image can't be pulled or unpacked: $(grep -v 'not found$' pull.log | tail -n 1)" >&2; exit 1; }"#;
@@ -78,7 +79,7 @@ impl TrialProgram {
                 ":".to_owned()
             }
             Self::Image(image) => format!(
-                "programs={}; image={}\n{UNPACK_IMAGE}\n{PULL}\nmv $programs {name}",
+                "programs={}; image={}\n{UNPACK_IMAGE}\n{WITH_RUNTIME_PROXY}\n{PULL}\nmv $programs {name}",
                 kind.program(),
                 quote(image.trim_start_matches('-'))
             ),

@@ -1,8 +1,13 @@
 //! What versions of Kubernetes need of a machine: rules as data with their sources. Pure.
+//! They hold for the machines of a new cluster, for those that join, and for an upgrade.
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::ReleaseVersion;
+use serde_json::Value as Json;
 use std::collections::BTreeSet;
+
+/// A line of a script. It prints `cgroup-v1` on such a machine.
+pub(crate) const READ_CGROUPS: &str = "[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1";
 
 /// What the rules ask about.
 #[derive(Debug, Clone, Default)]
@@ -10,21 +15,21 @@ use std::collections::BTreeSet;
     clippy::struct_excessive_bools,
     reason = "findings that have nothing to do with each other"
 )]
-pub(super) struct KubeletMachine {
-    pub(super) host: String,
-    pub(super) kubelet: ReleaseVersion,
-    pub(super) kernel: Option<ReleaseVersion>,
+pub(crate) struct KubeletMachine {
+    pub(crate) host: String,
+    pub(crate) kubelet: ReleaseVersion,
+    pub(crate) kernel: Option<ReleaseVersion>,
     /// None with another container runtime.
-    pub(super) containerd: Option<ReleaseVersion>,
+    pub(crate) containerd: Option<ReleaseVersion>,
     /// Of the new kubelet, without dashes in front and without values.
-    pub(super) flags: BTreeSet<String>,
+    pub(crate) flags: BTreeSet<String>,
     /// It has cgroup v1, and the new kubelet isn't configured to accept that.
-    pub(super) refuses_cgroups: bool,
+    pub(crate) refuses_cgroups: bool,
     /// Its kubeadm would leave a minor version out.
-    pub(super) skips_kubeadm: bool,
-    pub(super) has_selinux: bool,
-    pub(super) has_containerd_format_1: bool,
-    pub(super) has_removed_containerd_settings: bool,
+    pub(crate) skips_kubeadm: bool,
+    pub(crate) has_selinux: bool,
+    pub(crate) has_containerd_format_1: bool,
+    pub(crate) has_removed_containerd_settings: bool,
 }
 
 impl KubeletMachine {
@@ -64,7 +69,7 @@ const RULES: [MachineRule; 10] = [
         minors: 35..=LATER,
         applies: |machine| machine.refuses_cgroups,
         refuses: true,
-        text: "has cgroup v1: boot with systemd.unified_cgroup_hierarchy=1, or set failCgroupV1: false for the kubelet (with kubespray: kubelet_fail_cgroup_v1: false; with kubeadm: in the ConfigMap kubelet-config, and also set kubeadm_ignore_preflight_errors: [SystemVerification])",
+        text: "has cgroup v1: boot with systemd.unified_cgroup_hierarchy=1, or set failCgroupV1: false for the kubelet (with kubespray: kubelet_fail_cgroup_v1: false; with kubeadm: in kubelet_configuration, and also set kubeadm_ignore_preflight_errors: [SystemVerification])",
     },
     // DefaultSysSpec in https://github.com/kubernetes/system-validators/blob/v1.12.1/validators/types_unix.go
     MachineRule {
@@ -101,7 +106,7 @@ const RULES: [MachineRule; 10] = [
         minors: 38..=LATER,
         applies: |machine| machine.has_containerd_before([2, 0, 0]),
         refuses: true,
-        text: "has containerd 1.x; upgrade it to containerd 2",
+        text: "has containerd 1.x; it needs containerd 2, as docs/upgrades.md describes",
     },
     // The next two: https://github.com/containerd/containerd/blob/v2.4.3/RELEASES.md#deprecated-config-properties
     MachineRule {
@@ -147,7 +152,7 @@ const REMOVED_FLAGS: [(u32, &str); 3] = [
 ///
 /// # Errors
 /// A kubelet of version `to` wouldn't start; the hints say where and why.
-pub(super) fn apply(
+pub(crate) fn apply(
     machines: &[KubeletMachine],
     to: ReleaseVersion,
 ) -> Result<Vec<String>, StepFailure> {
@@ -179,6 +184,19 @@ pub(super) fn apply(
             hints: problems,
         })
     }
+}
+
+/// kubeadm refuses cgroup v1 by itself, whatever the kubelet accepts. `ignored`: the text of `kubeadm_ignore_preflight_errors`.
+pub(crate) fn skips_system_verification(ignored: &str) -> bool {
+    let mut names = ignored.split(|c: char| !c.is_ascii_alphanumeric());
+    names.any(|name| name == "all" || name.eq_ignore_ascii_case("SystemVerification"))
+}
+
+/// A note for a `KubeProxyConfiguration` with the mode ipvs. <https://kep.k8s.io/5495>
+pub(crate) fn warn_of_ipvs(proxy: &Json) -> Option<String> {
+    (proxy["mode"] == "ipvs").then(|| {
+        "kube-proxy's mode ipvs is deprecated: it is off by default in Kubernetes 1.40, and gone in 1.43; change it to nftables".to_owned()
+    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,155 @@
+//! What a machine's package manager is doing, and what it can get.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, WaitControl};
+use crate::facts::proxy;
+use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
+use std::time::Duration;
+
+/// The roles give apt and dnf the same, for one that starts after the wait.
+const PATIENCE: Duration = Duration::from_secs(600);
+const PAUSE: Duration = Duration::from_secs(2);
+/// The default of `kube_package_repository`.
+pub(crate) const REPOSITORY: &str = "https://pkgs.k8s.io/core:/stable:";
+
+/// Prints a process that holds a lock of apt, dpkg, dnf or rpm. The locks of dnf 4 are files with a process ID.
+const FIND_HOLDER: &str = r#"for pid in $(awk '$(NF-3) > 0 {print "/proc/" $(NF-3) "/fd"}' /proc/locks | sort -u | xargs -r ls -l /dev/null 2>/dev/null |
+  awk -F/ '/:$/ {pid = $3} / \/var\/(lib\/(dpkg|apt\/lists)|cache\/apt\/archives)\/lock|\/\.rpm\.lock$|\/rpmtransaction\.lock$/ {print pid}'
+  awk 1 /var/lib/dnf/*_lock.pid /var/cache/dnf/*_lock.pid 2>/dev/null); do
+  name=$(cat "/proc/$pid/comm" 2>/dev/null) && echo "$name (process $pid)" && break
+done
+exit 0"#;
+
+/// Prints the version of containerd that the machine has, or would get as `$package`. dnf may answer that there is none.
+/// apt's lists may be old or missing, so no answer of it is final.
+const FIND_CONTAINERD: &str = r#"export LC_ALL=C
+if systemctl cat containerd.service >/dev/null 2>&1; then
+  containerd --version | cut -d' ' -f3
+elif [ -e /etc/debian_version ]; then
+  case $package in *=*) echo "${package#*=}" ;; *) apt-cache policy "$package" | sed -n 's/^ *Candidate: \([0-9]*:\)\?\([0-9]\)/\2/p' ;; esac
+else
+  found=$(dnf -qy repoquery --qf '%{version}\n' "$package") || exit
+  [ -n "$found" ] || found=$(dnf -qy repoquery --qf '%{version}\n' --whatprovides "$package") || exit
+  echo "${found:-none}" | sort -V | tail -n 1
+fi"#;
+
+/// Asks as the installation will, so the package manager's own proxy and certificates count. Prints `none` if dnf finds no such version.
+const ASK_REPOSITORY: &str = r#"work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+if [ -e /etc/debian_version ]; then
+  get() { /usr/lib/apt/apt-helper -o APT::Sandbox::User=root -o Acquire::Retries=0 -o Acquire::http::Timeout=20 download-file "$url/deb/$1" "$work/$1"; }
+  get InRelease >/dev/null 2>&1 || get Release >/dev/null
+else
+  found=$(dnf -q --setopt=cachedir="$work" --setopt=system_cachedir="$work" --setopt=timeout=20 --setopt=retries=1 --repofrompath="asked,$url/rpm/" \
+    --repo=asked --setopt=asked.skip_if_unavailable=False --setopt='disable_excludes=all,*' repoquery "kubeadm-$version") || exit
+  [ -n "$found" ] || echo none
+fi"#;
+
+/// Waits while another program installs packages, as unattended-upgrades does daily. `apt-get update` and downloads would fail at once.
+///
+/// # Errors
+/// It still does after ten minutes.
+pub(crate) async fn wait_until_free(
+    remote: &RemoteHost,
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    let probe = || async {
+        let holder = remote.script(FIND_HOLDER).await?;
+        Ok(if holder.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{holder:.60} has its lock"))
+        })
+    };
+    let what = format!("the package manager of {}", remote.name);
+    let late = |why| {
+        StepFailure::new(format!(
+            "{what} is still busy after {} s: {why}",
+            PATIENCE.as_secs()
+        ))
+        .hint("let that process finish, then run this command again")
+    };
+    wait.until(&what, (PAUSE, PATIENCE), probe, late).await
+}
+
+/// `kube_package_repository` without a last slash. Empty: the machine's own sources have Kubernetes.
+fn read_repository(site: &ClusterSite, host: &str) -> String {
+    let own = (site.variable)(host, "kube_package_repository");
+    own.as_deref()
+        .unwrap_or(REPOSITORY)
+        .trim_end_matches('/')
+        .to_owned()
+}
+
+/// The version of containerd that a machine with apt or dnf will run. None: it can't be known before the installation.
+///
+/// # Errors
+/// It has no containerd, and dnf finds none.
+pub(crate) async fn find_containerd(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+) -> Result<Option<ReleaseVersion>, StepFailure> {
+    let named = (site.value)(&remote.name, "container_runtime_packages")?.unwrap_or_default();
+    let package = match named.as_array() {
+        Some(names) => names
+            .iter()
+            .filter_map(|name| name.as_str())
+            .find(|name| name.starts_with("containerd")),
+        None => Some("containerd"),
+    };
+    let Some(package) = package else {
+        return Ok(None);
+    };
+    let script = format!("package={}\n{FIND_CONTAINERD}", quote(package));
+    match ask(site, remote, "its package sources", &script).await?.as_str() {
+        "none" => Err(StepFailure::new(format!("{}: no package source offers {package}", remote.name))
+            .hint("Red Hat's systems have it in Docker's repository: curl -fsSL -o /etc/yum.repos.d/docker-ce.repo https://download.docker.com/linux/rhel/docker-ce.repo")),
+        version => Ok(ReleaseVersion::parse(version)),
+    }
+}
+
+/// # Errors
+/// A machine with apt or dnf can't get this version of Kubernetes from `kube_package_repository`.
+pub(crate) async fn check_repository(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+    version: ReleaseVersion,
+) -> Result<(), StepFailure> {
+    let repository = read_repository(site, &remote.name);
+    if repository.is_empty() {
+        return Ok(());
+    }
+    let url = quote(&format!(
+        "{repository}/v{}.{}",
+        version.major, version.minor
+    ));
+    let script = format!("url={url} version={version}\n{ASK_REPOSITORY}");
+    if ask(site, remote, "`kube_package_repository`", &script).await? == "none" {
+        return Err(StepFailure::new(format!(
+            "{}: `kube_package_repository` has no Kubernetes {version}",
+            remote.name
+        ))
+        .hint("check `kube_version`"));
+    }
+    Ok(())
+}
+
+async fn ask(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+    what: &str,
+    script: &str,
+) -> Result<String, StepFailure> {
+    let environment = proxy::for_packages(site, &remote.name)?;
+    remote.script_with(&environment, script).await.map_err(|why| {
+        let said = why.message.split_once("return code: ").map_or(&*why.message, |parts| parts.1);
+        let line = said.lines().find(|line| line.contains("Failed to fetch") || line.contains("Curl error"));
+        let line = line.or(said.lines().next_back()).unwrap_or_default().trim_start_matches("E: ").trim();
+        let hint = if environment.is_empty() {
+            "behind a proxy, set `http_proxy` and `https_proxy`; without a network, set `kube_bundle`"
+        } else {
+            "check `http_proxy`, `https_proxy` and `no_proxy`"
+        };
+        StepFailure::new(format!("{}: it can't read {what}: {line:.300}", remote.name)).hint(hint)
+    })
+}

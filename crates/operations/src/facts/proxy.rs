@@ -1,0 +1,203 @@
+//! The HTTP proxy through which a machine gets packages and images. The variables are kubespray's.
+//!
+//! Only package managers and the container runtime get it. kubeadm would copy it into the control plane's manifests.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::node;
+use crate::facts::settings::{items, to_text};
+use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use indexmap::IndexSet;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+
+/// Environment variables by name. The values may have a password.
+pub(crate) type ProxyEnvironment = BTreeMap<String, String>;
+
+/// Defines the shell function `with_runtime_proxy COMMAND…`. ctr pulls by itself, and not through containerd, which has the proxy.
+pub(crate) const WITH_RUNTIME_PROXY: &str = r#"with_runtime_proxy() (
+  set -f
+  for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do export "$pair"; done
+  exec "$@"
+)"#;
+
+const PROXIES: [&str; 2] = ["http_proxy", "https_proxy"];
+const EXCEPTIONS: [&str; 2] = ["no_proxy", "additional_no_proxy"];
+
+/// For a package manager. Empty without a proxy. Connects to no host.
+///
+/// # Errors
+/// One of the variables has a wrong value.
+pub(crate) fn for_packages(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<ProxyEnvironment, StepFailure> {
+    read_environment(site, host, false)
+}
+
+/// For the container runtime. It may pull from a registry on any node, and the network plugins that it starts call the API server.
+///
+/// # Errors
+/// As [`for_packages`].
+pub(crate) fn for_runtime(site: &ClusterSite, host: &str) -> Result<ProxyEnvironment, StepFailure> {
+    let is_short = (site.variable)(host, "no_proxy_exclude_workers")
+        .is_some_and(|value| ["true", "yes"].contains(&value.to_lowercase().as_str()));
+    read_environment(site, host, !is_short)
+}
+
+/// The variable `kopsrun_proxy` of step files: by host, the environment of its package manager.
+///
+/// # Errors
+/// As [`for_packages`].
+pub(crate) fn step_variable<'a>(
+    site: &ClusterSite,
+    hosts: impl IntoIterator<Item = &'a str>,
+) -> Result<(&'static str, Json), StepFailure> {
+    let each = hosts
+        .into_iter()
+        .map(|host| Ok((host, for_packages(site, host)?)));
+    let all: Result<BTreeMap<_, _>, StepFailure> = each.collect();
+    Ok(("kopsrun_proxy", json!(all?)))
+}
+
+fn read_environment(
+    site: &ClusterSite,
+    host: &str,
+    with_workers: bool,
+) -> Result<ProxyEnvironment, StepFailure> {
+    let value = |name: &str| Ok((site.value)(host, name)?.unwrap_or_default());
+    let inside = || {
+        let spec = ClusterSpec::read(site)?;
+        let hosts = if with_workers {
+            spec.hosts()
+        } else {
+            spec.control_plane_hosts.clone()
+        };
+        let hosts = hosts.iter().map(String::as_str).chain([host]);
+        let addresses = hosts.filter_map(|one| node::address(site, one));
+        Ok(list_inside(&spec).into_iter().chain(addresses).collect())
+    };
+    build_environment(host, value, inside)
+}
+
+/// Names and ranges that only the cluster has.
+fn list_inside(spec: &ClusterSpec) -> Vec<String> {
+    let networking = &spec.cluster_overrides["networking"];
+    let setting = |key: &str, own: &str| networking[key].as_str().unwrap_or(own).to_owned();
+    let mut inside = vec![
+        "localhost,127.0.0.1,::1,.svc".to_owned(),
+        format!(".{}", setting("dnsDomain", &spec.dns_domain)),
+        setting("podSubnet", &spec.pod_subnet),
+        setting("serviceSubnet", &spec.service_subnet),
+    ];
+    if let ApiEndpoint::External { host, address, .. } = &spec.endpoint {
+        inside.extend([host].into_iter().chain(address).cloned());
+    }
+    inside
+}
+
+/// It needs no quotes in a unit's environment file.
+fn is_plain(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_ascii_graphic() && !"\"'\\".contains(c))
+}
+
+fn build_environment(
+    host: &str,
+    value: impl Fn(&str) -> Result<Json, StepFailure>,
+    inside: impl FnOnce() -> Result<Vec<String>, StepFailure>,
+) -> Result<ProxyEnvironment, StepFailure> {
+    let mut environment = ProxyEnvironment::new();
+    for name in PROXIES {
+        match value(name)? {
+            found if found.is_null() || found == "" => {}
+            Json::String(url)
+                if is_plain(&url)
+                    && ["http://", "https://"]
+                        .iter()
+                        .any(|scheme| url.starts_with(scheme)) =>
+            {
+                environment.insert(name.to_owned(), url);
+            }
+            // The value isn't shown: it may have a password.
+            _ => {
+                return Err(StepFailure::new(format!(
+                    "{host}: `{name}` must be a URL such as http://proxy.example.org:3128"
+                ))
+                .hint("in a password, write spaces and quotes as %20 and %22"));
+            }
+        }
+    }
+    if environment.is_empty() {
+        return Ok(environment);
+    }
+    let mut lists = Vec::new();
+    for name in EXCEPTIONS {
+        let found = value(name)?;
+        let list = match &found {
+            Json::Null | Json::Array(_) => Vec::from_iter(items(&found).map(to_text)).join(","),
+            other => to_text(other),
+        };
+        if !list.split(',').all(|one| is_plain(one.trim())) {
+            return Err(StepFailure::new(format!(
+                "{host}: `{name}` is {found}, but must be names and ranges with commas between them"
+            )));
+        }
+        lists.push(list);
+    }
+    lists.extend(inside()?);
+    let direct = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
+    let direct = IndexSet::<&str>::from_iter(direct.filter(|one| !one.is_empty()));
+    environment.insert(EXCEPTIONS[0].to_owned(), Vec::from_iter(direct).join(","));
+    // apt and curl read small letters. Go prefers capitals.
+    let capitals = environment
+        .iter()
+        .map(|(name, value)| (name.to_uppercase(), value.clone()));
+    let capitals = Vec::from_iter(capitals);
+    environment.extend(capitals);
+    Ok(environment)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build(variables: &Json) -> Result<ProxyEnvironment, StepFailure> {
+        let inside = || Ok(list_inside(&ClusterSpec::from_variables(variables)?));
+        build_environment("w1", |name| Ok(variables[name].clone()), inside)
+    }
+
+    #[test]
+    fn the_cluster_is_excepted_whatever_no_proxy_says() {
+        let environment = build(&json!({
+            "https_proxy": "http://proxy:3128",
+            "no_proxy": "mirror.corp, localhost",
+            "additional_no_proxy": ["10.0.0.0/24"],
+            "apiserver_loadbalancer_domain_name": "api.corp",
+            "kubeadm_cluster_configuration": { "networking": { "podSubnet": "10.1.0.0/16" } },
+        }))
+        .expect("an environment");
+        assert_eq!(
+            Vec::from_iter(environment.keys()),
+            ["HTTPS_PROXY", "NO_PROXY", "https_proxy", "no_proxy"]
+        );
+        assert_eq!(
+            environment["NO_PROXY"],
+            "mirror.corp,localhost,10.0.0.0/24,127.0.0.1,::1,.svc,.cluster.local,10.1.0.0/16,10.96.0.0/12,api.corp"
+        );
+        assert_eq!(
+            build(&json!({ "http_proxy": "", "no_proxy": "a" })),
+            Ok(ProxyEnvironment::new())
+        );
+    }
+
+    #[test]
+    fn a_wrong_url_is_refused_without_its_password() {
+        for url in ["u:secret@proxy:3128", "http://u:secret\nLD_PRELOAD=x@proxy"] {
+            let line = build(&json!({ "http_proxy": url }))
+                .expect_err(url)
+                .to_line();
+            assert!(line.contains("`http_proxy`") && !line.contains("secret"));
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The rules for machines, for those that join.
+
+use super::join_context::{JoinContext, NewNode};
+use crate::engine::StepFailure;
+use crate::facts::package_manager;
+use crate::steps::create::prepare::MachinePreparation;
+use crate::steps::machine_rules;
+use crate::steps::provisioner::NodeProvisioner;
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::kube::Node;
+use std::collections::BTreeMap;
+
+impl JoinContext {
+    /// Returns notes for the plan. `packages`: where kopsrun installs its own.
+    ///
+    /// # Errors
+    /// A machine can't get its packages, or its kubelet wouldn't start.
+    pub(super) async fn check_rules(
+        &self,
+        template: &Node,
+        packages: Option<&MachinePreparation>,
+    ) -> Result<Vec<String>, StepFailure> {
+        let installed = match packages {
+            Some(packages) => packages.check_sources().await?,
+            None => BTreeMap::new(),
+        };
+        let Some(version) = ReleaseVersion::parse(&self.version) else {
+            return Ok(Vec::new());
+        };
+        let info = template
+            .status
+            .as_ref()
+            .and_then(|status| status.node_info.as_ref());
+        let copied = info.and_then(|info| {
+            ReleaseVersion::parse(
+                info.container_runtime_version
+                    .strip_prefix("containerd://")?,
+            )
+        });
+        let mut machines = Vec::new();
+        for new_node in &self.new_nodes {
+            // Each release of a distribution has its own.
+            let package = new_node.plan.packages.missing.get("containerd");
+            let containerd = if packages.is_some() {
+                installed.get(&new_node.host).copied()
+            } else if package.is_some_and(|one| one.is_of_distribution) {
+                package_manager::find_containerd(&self.cx.site, &new_node.remote).await?
+            } else {
+                copied
+            };
+            let allows_cgroup_v1 = self.allows_cgroup_v1(new_node);
+            machines.push(new_node.inspection.for_rules(
+                &new_node.host,
+                (version, containerd),
+                allows_cgroup_v1,
+            ));
+        }
+        machine_rules::apply(&machines, version)
+    }
+
+    /// The new kubelet gets the template's settings.
+    fn allows_cgroup_v1(&self, new_node: &NewNode) -> bool {
+        let is_setting = |line: &str| {
+            let line = line
+                .split('#')
+                .next()
+                .unwrap_or_default()
+                .replace([' ', '"'], "");
+            line.contains("failCgroupV1:false") || line.contains("--fail-cgroupv1=false")
+        };
+        let mut files = self.peer.files.values();
+        let ignored = (self.cx.site.variable)(&new_node.host, "kubeadm_ignore_preflight_errors");
+        // A control-plane node joins without kubeadm's checks.
+        let is_checked = self.provisioner == NodeProvisioner::Kubeadm && !self.plane;
+        files.any(|file| {
+            String::from_utf8_lossy(file.bytes.expose())
+                .lines()
+                .any(is_setting)
+        }) && (!is_checked
+            || machine_rules::skips_system_verification(&ignored.unwrap_or_default()))
+    }
+}
