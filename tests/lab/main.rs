@@ -57,6 +57,7 @@ mod settings;
 mod shards;
 mod snapshot;
 mod static_pods;
+mod systems;
 mod tutorial;
 mod upgrade;
 mod upgrade_far;

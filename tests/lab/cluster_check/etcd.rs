@@ -30,7 +30,7 @@ impl ClusterCheck<'_> {
         let wanted = self
             .control_planes
             .iter()
-            .map(|host| format!("https://{}:2380", Self::address(host)));
+            .map(|host| format!("https://{}:2380", self.address(host)));
         let wanted: BTreeSet<String> = wanted.collect();
         if at != wanted {
             found.push(format!(

@@ -26,6 +26,8 @@ pub struct ClusterCheck<'a> {
     known: Vec<&'static str>,
     /// How long a new pod may take to run, and then to go.
     pod_seconds: u32,
+    /// How the addresses of the nodes begin.
+    network: &'static str,
 }
 
 impl<'a> ClusterCheck<'a> {
@@ -42,12 +44,25 @@ impl<'a> ClusterCheck<'a> {
             nodes: owned(nodes),
             known: Vec::new(),
             pod_seconds: 30,
+            network: "10.99.0",
         }
     }
 
     /// For an etcd without Kubernetes.
     pub fn of_etcd(lab: &'a TestLab, members: &[&str]) -> Self {
         Self::of(lab, members, &[])
+    }
+
+    /// For nodes that use a second interface.
+    pub fn in_network(mut self, network: &'static str) -> Self {
+        self.network = network;
+        self
+    }
+
+    /// For a node whose processor is emulated.
+    pub fn with_slow_pods(mut self) -> Self {
+        self.pod_seconds = 180;
+        self
     }
 
     /// Marks a fault that isn't mended yet. Everything else is still checked.
@@ -128,9 +143,13 @@ impl<'a> ClusterCheck<'a> {
     }
 
     /// `node4` is at 10.99.0.14.
-    fn address(host: &str) -> String {
+    fn address(&self, host: &str) -> String {
         let number = host.trim_start_matches("node").parse::<u32>();
-        format!("10.99.0.{}", 10 + number.expect("a host of the lab"))
+        format!(
+            "{}.{}",
+            self.network,
+            10 + number.expect("a host of the lab")
+        )
     }
 
     fn hosts(&self) -> Vec<String> {
@@ -141,7 +160,7 @@ impl<'a> ClusterCheck<'a> {
         let control_planes: Vec<String> = self
             .control_planes
             .iter()
-            .map(|host| Self::address(host))
+            .map(|host| self.address(host))
             .collect();
         let is_plane = self.control_planes.iter().any(|plane| plane == host);
         let plane = if is_plane { "yes" } else { "" };

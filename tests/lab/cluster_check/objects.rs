@@ -72,7 +72,7 @@ impl ClusterCheck<'_> {
                         if !self
                             .control_planes
                             .iter()
-                            .any(|plane| Self::address(plane) == at)
+                            .any(|plane| self.address(plane) == at)
                         {
                             found.push(format!("{name} names {at}, where no control plane is"));
                         }
@@ -91,7 +91,7 @@ impl ClusterCheck<'_> {
             .iter()
             .find(|other| *other != plane)
             .expect("a second one");
-        let server = format!("--server=https://{}:6443", Self::address(other));
+        let server = format!("--server=https://{}:6443", self.address(other));
         let mut silent = self.nodes.clone();
         silent.retain(|node| !self.control_planes.contains(node));
         self.lab.sh(plane, "systemctl stop kube-apiserver");

@@ -75,6 +75,11 @@ impl TestLab {
         lab
     }
 
+    /// The same without hosts, for [`Self::start_machine`].
+    pub fn without_hosts(name: &str) -> Self {
+        Self::own(name, &[], None)
+    }
+
     /// Its own lab with node1, node2 and node3 as members of an etcd of `version` (`34`, `35`).
     pub fn with_etcd(name: &str, version: &str) -> Self {
         Self::with_etcd_on(name, version, None)
@@ -114,10 +119,15 @@ impl TestLab {
 
     /// An empty Debian 13 machine at this host's address, in place of any that is there.
     pub fn start_newer_machine(&mut self, host: &str) {
+        self.start_machine("debian13", host);
+    }
+
+    /// The same with any system of the lab.
+    pub fn start_machine(&mut self, system: &str, host: &str) {
         let is_known = self.hosts.iter().any(|known| known == host);
         finish(
             self.tool()
-                .env("LAB_SYSTEM", "debian13")
+                .env("LAB_SYSTEM", system)
                 .args([if is_known { "replace" } else { "up" }, host]),
         )
         .says(0, &[]);

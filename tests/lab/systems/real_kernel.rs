@@ -1,0 +1,101 @@
+//! A worker under QEMU: cgroup v2, modules, swap, AppArmor, and a reboot into another kernel.
+
+use super::{
+    NODES, PLANE, QUICKLY, read_node, replace_worker, run, start_empty, two_machines, upgrade,
+};
+use crate::cluster_check::ClusterCheck;
+use crate::machines::{TestLab, finish};
+
+const ADD: [&str; 3] = ["add-node", "node3", "--plan"];
+
+/// Debian's newer kernel, as a package source in /srv/kernel.
+const FETCH_KERNEL: &str = r#"set -e; mkdir -p /srv/kernel/partial; cd /srv/kernel
+grep -rh ' trixie main' /etc/apt/sources.list* | sed 's/ trixie / trixie-backports /' >/etc/apt/sources.list.d/backports.list
+apt-get -qq update
+apt-get -qq --download-only --no-install-recommends -o Dir::Cache::archives=/srv/kernel -t trixie-backports install linux-image-cloud-amd64 >/dev/null
+for deb in linux-*.deb; do
+  name=${deb%%_*}.deb; mv "$deb" "$name"; dpkg-deb -f "$name"
+  printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$name" "$(stat -c %s "$name")" "$(sha256sum "$name")"
+done >Packages"#;
+
+fn start_virtual_machine(lab: &mut TestLab) {
+    start_empty(lab, "virtual", "node3");
+    // To read Debian's lists takes minutes there.
+    lab.sh(
+        "node3",
+        "rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*",
+    );
+}
+
+#[test]
+#[ignore = "half an hour without acceleration: make test-long"]
+fn a_worker_with_its_own_kernel_is_added_upgraded_patched_and_replaced() {
+    let mut lab = two_machines("kernel", "debian13");
+    run(&lab, "apply --yes");
+    start_virtual_machine(&mut lab);
+    lab.declare(&PLANE, &NODES[1..]);
+    swap_and_a_missing_module_are_refused(&lab);
+    run(&lab, "add-node node3 --yes");
+    let is_confined =
+        "grep -qs cri-containerd /proc/[0-9]*/attr/current && [ -d /sys/fs/cgroup/kubepods ]";
+    lab.sh("node3", is_confined);
+    upgrade(&lab);
+    a_new_kernel_is_booted(&lab);
+    ClusterCheck::of(&lab, &PLANE, &NODES)
+        .with_slow_pods()
+        .assert_healthy("an addition, an upgrade and a new kernel");
+    start_virtual_machine(&mut lab);
+    replace_worker(&lab, "node3");
+    ClusterCheck::of(&lab, &PLANE, &NODES)
+        .with_slow_pods()
+        .assert_healthy("a replacement");
+}
+
+fn swap_and_a_missing_module_are_refused(lab: &TestLab) {
+    let module = "/lib/modules/$(uname -r)/modules.dep.bin";
+    lab.sh("node3", &format!("mv {module} /root/"));
+    lab.kopsrun(&ADD).says(
+        5,
+        &[
+            "its kernel lacks overlay and br_netfilter",
+            "kernel-modules-extra",
+        ],
+    );
+    lab.sh("node3", &format!("mv /root/modules.dep.bin {module}"));
+    // The lab's kubelets accept swap, because its hosts may have that of this machine.
+    lab.sh(
+        "node3",
+        "fallocate -l 16M /swap && chmod 600 /swap && mkswap -q /swap && swapon /swap",
+    );
+    lab.declare(&["node3"], &[]);
+    lab.set_variables("kubelet_configuration: {}");
+    lab.kopsrun(&["apply", "--plan"])
+        .says(5, &["node3: swap is on"]);
+    lab.set_variables("{}");
+    lab.declare(&PLANE, &NODES[1..]);
+}
+
+fn a_new_kernel_is_booted(lab: &TestLab) {
+    lab.sh("node2", FETCH_KERNEL);
+    let copy = r#"tar -C "$1" -c srv/kernel | "$0" sh node3 tar -C / -x"#;
+    let tool = concat!(env!("CARGO_MANIFEST_DIR"), "/lab/lab");
+    finish(
+        lab.inside("sh")
+            .env("LAB", lab.lab_name())
+            .args(["-c", copy, tool])
+            .arg(lab.disk("node2")),
+    )
+    .says(0, &[]);
+    lab.sh(
+        "node3",
+        "echo 'deb [trusted=yes] file:/srv/kernel ./' >/etc/apt/sources.list.d/kernel.list",
+    );
+    let before = lab.sh("node3", "uname -r");
+    run(lab, &format!("patch --limit node3 {QUICKLY}"));
+    let after = lab.sh("node3", "uname -r; [ -d /sys/module/br_netfilter ]");
+    assert_ne!(after, before);
+    assert_eq!(
+        read_node(lab, "node3", ".status.nodeInfo.kernelVersion"),
+        after
+    );
+}

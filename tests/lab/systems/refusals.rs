@@ -1,0 +1,156 @@
+//! What can't work is named in the plan, and the way out that is named works.
+
+use super::{PLANE, run, start_empty, two_machines};
+use crate::cluster_check::ClusterCheck;
+use crate::machines::TestLab;
+use crate::machines::kubernetes::{KubeCluster, ONE_PLANE};
+use crate::nodes::arrange;
+
+const PLAN: [&str; 2] = ["apply", "--plan"];
+const ACCEPTED: &str = "Start the control plane on node1";
+const INSTALL: &str =
+    "DEBIAN_FRONTEND=noninteractive apt-get -qq --no-install-recommends install >/dev/null";
+
+#[test]
+#[ignore = "make test-full"]
+fn a_plan_names_what_machines_and_variables_cannot_do() {
+    let mut lab = two_machines("unfit", "debian13");
+    for host in ["node1", "node2"] {
+        lab.sh(host, "apt-get -qq update");
+    }
+    for (variables, code, words) in [
+        (
+            "container_manager: crio",
+            5,
+            "`container_manager: \"crio\"`",
+        ),
+        ("kube_vip_enabled: true", 5, "doesn't install kube-vip"),
+        ("kube_proxy_remove: true", 5, "`kube_proxy_remove: true`"),
+        (
+            "{metallb_enabled: true, helm_enabled: false, kube_proxy_mode: ipvs}",
+            2,
+            "no effect: kube_proxy_mode, metallb_enabled\n",
+        ),
+        (
+            "kube_proxy_configuration: {mode: ipvs}",
+            2,
+            "ipvs is deprecated",
+        ),
+        (
+            "loadbalancer_apiserver: {address: 10.99.0.99}",
+            2,
+            "nothing answers at the API endpoint",
+        ),
+        ("http_proxy: proxy:3128", 5, "`http_proxy` must be a URL"),
+        (
+            "kube_version: 1.32.1",
+            5,
+            "can't read `kube_package_repository`",
+        ),
+        (
+            "{kube_version: 1.37.2, kube_package_repository: ''}",
+            2,
+            "node1, node2: has containerd older than 2.3",
+        ),
+        (
+            "{kube_version: 1.38.0, kube_package_repository: ''}",
+            5,
+            "node1, node2: has containerd 1.x",
+        ),
+    ] {
+        lab.set_variables(variables);
+        lab.kopsrun(&PLAN).says(code, &[words]);
+    }
+    lab.set_variables("{}");
+    closed_ports_are_opened_as_advised(&lab);
+
+    start_empty(&mut lab, "flatcar", "node3");
+    lab.declare(&PLANE, &["node3"]);
+    lab.kopsrun(&PLAN)
+        .says(5, &["node3: it has neither apt nor dnf"]);
+    start_empty(&mut lab, "dnf5", "node4");
+    lab.declare(&PLANE, &["node4"]);
+    lab.set_variables("kube_version: 1.33.1");
+    lab.kopsrun(&PLAN).says(
+        5,
+        &["node4: `kube_package_repository` has no Kubernetes 1.33.1"],
+    );
+    lab.set_variables("{}");
+    lab.sh("node4", "rm /etc/yum.repos.d/docker-ce.repo");
+    lab.kopsrun(&PLAN).says(
+        5,
+        &[
+            "node4: no package source offers containerd",
+            "docker-ce.repo",
+        ],
+    );
+    lab.sh("node1", "[ ! -e /var/lib/kopsrun ]");
+}
+
+fn closed_ports_are_opened_as_advised(lab: &TestLab) {
+    lab.sh("node2", "nft 'add table inet own; add chain inet own in { type filter hook input priority 0; }; add rule inet own in tcp dport 10250 reject with tcp reset'");
+    lab.kopsrun(&PLAN).says(
+        5,
+        &[
+            "these TCP ports are closed: 10250 from node1 to node2",
+            "nftables",
+        ],
+    );
+    lab.sh("node2", "nft delete table inet own");
+    lab.sh(
+        "node1",
+        &format!("{INSTALL} firewalld && systemctl start firewalld && firewall-cmd --state"),
+    );
+    lab.sh(
+        "node2",
+        &format!("{INSTALL} ufw && ufw allow 22/tcp && ufw logging off; ufw --force enable"),
+    );
+    let refusal = lab
+        .kopsrun(&PLAN)
+        .says(5, &["6443 from node2 to node1"])
+        .text();
+    for (host, firewall) in [("node1", "firewalld"), ("node2", "ufw")] {
+        let (_, rest) = refusal
+            .split_once(&format!("{host}: {firewall} is on; open them there: "))
+            .expect(&refusal);
+        lab.sh(host, rest.lines().next().expect("a command"));
+    }
+    let plan = lab.kopsrun(&PLAN).says(2, &[ACCEPTED]).text();
+    for (host, rest) in ["node1", "node2"]
+        .into_iter()
+        .zip(plan.split("let pods pass: ").skip(1))
+    {
+        lab.sh(host, rest.lines().next().expect("a command"));
+    }
+    assert_eq!(
+        lab.sh(
+            "node1",
+            "firewall-cmd --permanent --zone=trusted --list-sources"
+        ),
+        "10.244.0.0/16"
+    );
+}
+
+/// Where kubespray puts the programs on Flatcar.
+const MOVE_TO_OPT: &str = r"set -e; mkdir -p /opt/bin; cp /usr/local/bin/* /opt/bin/; rm /usr/local/bin/*
+grep -rl /usr/local/bin /etc/systemd/system /etc/containerd | xargs sed -i s,/usr/local/bin,/opt/bin,g
+systemctl daemon-reload; systemctl restart containerd kubelet kube-proxy";
+
+#[test]
+#[ignore = "make test-full"]
+fn a_read_only_usr_takes_only_programs_of_opt() {
+    let mut cluster = KubeCluster::with_one_plane("flatcar");
+    cluster.0.start_machine("flatcar", "node7");
+    let (lab, workers) = (&cluster.0, ["node4", "node5", "node6", "node7"]);
+    arrange(lab, &PLANE, &workers, &[]);
+    lab.kopsrun(&["add-node", "node7", "--plan"])
+        .says(5, &["node7 lacks /usr/local/bin/", "read-only"]);
+    for host in &workers[..3] {
+        lab.sh(host, MOVE_TO_OPT);
+    }
+    run(lab, "add-node node7 --yes");
+    lab.kopsrun(&["patch", "--limit", "node7", "--plan"])
+        .says(5, &["neither apt nor dnf"]);
+    ClusterCheck::new(&cluster, &PLANE, &[&ONE_PLANE[..], &["node7"]].concat())
+        .assert_healthy("an addition");
+}
