@@ -2,10 +2,11 @@
 - name: Pull the image of etcd
   shell:
     cmd: |
+      {{ kopsrun_with_runtime_proxy }}
       if command -v crictl; then
         crictl inspecti "$image" || crictl pull "$image"
       else
-        ctr -n k8s.io images ls -q | grep -xF "$image" || ctr -n k8s.io images pull "$image"
+        ctr -n k8s.io images ls -q | grep -xF "$image" || with_runtime_proxy ctr -n k8s.io images pull "$image"
       fi >/dev/null
   environment:
     image: "{{ etcd_release_image }}"

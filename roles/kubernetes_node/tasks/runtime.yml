@@ -12,15 +12,13 @@
 - name: Pull the sandbox image
   shell:
     cmd: |
+      {{ kopsrun_with_runtime_proxy }}
       pull() {
         case $runtime in
           containerd)
             ! ctr -n k8s.io images list -q | grep -qxF "$image" && ! timeout 120 crictl pull "$image" || return 0
-            for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do
-              export "${pair?}"
-            done
             ! ctr images pull --help | grep -q -e '^ *--local' || set -- --local
-            timeout 120 ctr -n k8s.io images pull "$@" --hosts-dir /etc/containerd/certs.d "$image"
+            with_runtime_proxy timeout 120 ctr -n k8s.io images pull "$@" --hosts-dir /etc/containerd/certs.d "$image"
             ;;
           docker) docker image inspect "$image" || timeout 120 docker pull "$image" ;;
           *) ! command -v crictl || crictl inspecti "$image" || timeout 120 crictl pull "$image" ;;

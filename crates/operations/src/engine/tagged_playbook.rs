@@ -31,6 +31,14 @@ const COPY_WHOLE: &str = r#"copy_whole() {
 /// Step files have this text as `kopsrun_without_proxy`.
 pub(crate) const WITHOUT_PROXY: &str = "unset http_proxy https_proxy no_proxy all_proxy ftp_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY ALL_PROXY FTP_PROXY";
 
+/// Defines the shell function `with_runtime_proxy COMMAND…`. ctr pulls by itself, and not through containerd, which has the proxy.
+/// Step files have this text as `kopsrun_with_runtime_proxy`.
+pub(crate) const WITH_RUNTIME_PROXY: &str = r#"with_runtime_proxy() (
+  set -f
+  for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do export "$pair"; done
+  exec "$@"
+)"#;
+
 /// A step file and the run that it is for.
 #[derive(Clone, Copy)]
 pub(crate) struct StepFileRun<'a> {
@@ -102,6 +110,7 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
     request.extra_vars.extend(vars([
         ("kopsrun_copy_whole", Json::from(COPY_WHOLE)),
         ("kopsrun_without_proxy", Json::from(WITHOUT_PROXY)),
+        ("kopsrun_with_runtime_proxy", Json::from(WITH_RUNTIME_PROXY)),
     ]));
     request.roles_path.splice(0..0, file.roles);
     request.system_path = true;

@@ -14,13 +14,6 @@ use std::collections::BTreeMap;
 /// Environment variables by name. The values may have a password.
 pub(crate) type ProxyEnvironment = BTreeMap<String, String>;
 
-/// Defines the shell function `with_runtime_proxy COMMAND…`. ctr pulls by itself, and not through containerd, which has the proxy.
-pub(crate) const WITH_RUNTIME_PROXY: &str = r#"with_runtime_proxy() (
-  set -f
-  for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do export "$pair"; done
-  exec "$@"
-)"#;
-
 const PROXIES: [&str; 2] = ["http_proxy", "https_proxy"];
 const EXCEPTIONS: [&str; 2] = ["no_proxy", "additional_no_proxy"];
 

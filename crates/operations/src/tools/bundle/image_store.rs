@@ -2,8 +2,8 @@
 
 use super::image_name::ImageName;
 use crate::engine::StepFailure;
+use crate::engine::tagged_playbook::WITH_RUNTIME_PROXY;
 use crate::facts::copy_binary;
-use crate::facts::proxy::WITH_RUNTIME_PROXY;
 use kopsrun_cluster::{RemoteHost, quote};
 use serde_json::json;
 use std::collections::BTreeMap;

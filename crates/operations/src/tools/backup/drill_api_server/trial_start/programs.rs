@@ -3,8 +3,8 @@
 use super::command::program_name;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::tagged_playbook::WITH_RUNTIME_PROXY;
 use crate::facts::configuration::pod::split_image;
-use crate::facts::proxy::WITH_RUNTIME_PROXY;
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
 use kopsrun_cluster::machine::programs::UNPACK_IMAGE;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState};
