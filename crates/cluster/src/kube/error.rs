@@ -83,3 +83,30 @@ impl KubeError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::kube::KubeClient;
+    use std::process::Command;
+
+    const MAKE_KUBECONFIG: &str = r#"set -e
+openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=admin -keyout key -out request
+openssl req -x509v1 -in request -key key -out certificate || openssl x509 -req -in request -key key -out certificate
+echo '{current-context: a, contexts: [{name: a, context: {cluster: a, user: a}}],
+  clusters: [{name: a, cluster: {server: "https://127.0.0.1:1", certificate-authority: certificate}}],
+  users: [{name: a, user: {client-certificate: certificate, client-key: key}}]}' >kubeconfig"#;
+
+    #[tokio::test]
+    async fn a_certificate_of_version_1_is_named_instead_of_its_key() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut shell = Command::new("sh");
+        let made = shell
+            .args(["-c", MAKE_KUBECONFIG])
+            .current_dir(&dir)
+            .output();
+        assert!(made.expect("a shell").status.success());
+        let opened = KubeClient::direct(&dir.path().join("kubeconfig")).await;
+        let why = opened.err().expect("a refusal").to_string();
+        assert!(why.contains("has X.509 version 1"), "{why}");
+    }
+}
