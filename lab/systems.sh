@@ -1,7 +1,7 @@
 # Stand-ins for other systems than Debian, each a changed copy of the image debian13. They have the real programs in which those systems
 # differ, but neither their packages nor their policies. Not in lib/, where every change makes all templates again.
 
-OTHER_SYSTEMS="ubuntu dnf4 dnf5 flatcar virtual"
+OTHER_SYSTEMS="ubuntu dnf4 dnf5 flatcar virtual virtual-selinux"
 
 build_other_image() { # system
   local dir
@@ -97,4 +97,11 @@ shape_virtual() { # root
   chroot "$1" systemctl -q enable systemd-networkd
   chroot "$1" systemctl -q disable containerd
   switch_logind_off "$1"
+}
+
+# Debian's policy instead of AppArmor. It only logs.
+shape_virtual-selinux() { # root
+  shape_virtual "$1"
+  add_packages "$1" selinux-policy-default selinux-utils
+  sed -i 's/^SELINUX=.*/SELINUX=permissive/' "$1/etc/selinux/config"
 }

@@ -36,7 +36,7 @@ boot_virtual() { # host
       -display none -no-reboot -serial "file:$dir/console" -device virtio-rng-pci -drive "file=$disk,format=raw,if=virtio,cache=unsafe" \
       -netdev "tap,id=lab,ifname=$(cable "$host"),script=$dir/plug,downscript=no" \
       -device "virtio-net-pci,netdev=lab,romfile=,mac=$(hardware_address "$(number "$host")")" \
-      -kernel "$dir/vmlinuz" -initrd "$dir/initrd.img" -append "root=/dev/vda rw console=ttyS0 quiet mitigations=off ${LAB_KERNEL_FLAGS:-}"
+      -kernel "$dir/vmlinuz" -initrd "$dir/initrd.img" -append "root=/dev/vda rw console=ttyS0 quiet mitigations=off $(! has_system "$host" virtual-selinux || echo security=selinux)"
     grep -q 'reboot: Restarting system' "$dir/console" || exit 0
   done
 }

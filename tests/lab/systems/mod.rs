@@ -107,7 +107,21 @@ fn cluster_lives_on_rpm(system: &str) {
         let versions = lab.sh(host, "rpm -q --qf '%{VERSION} ' tool kubelet");
         assert_eq!(versions, format!("2 {}", &NEW[1..]));
     }
-    ClusterCheck::of(&lab, &PLANE, &NODES).assert_healthy("an upgrade and a patch");
+    follow_packages_of_template(&mut lab, system);
+    ClusterCheck::of(&lab, &PLANE, &NODES).assert_healthy("an upgrade, a patch and a replacement");
+}
+
+/// The inventory is that of a cluster which somebody else has made, and the new machine has only its system's repository.
+fn follow_packages_of_template(lab: &mut TestLab, system: &str) {
+    lab.write(
+        "group_vars/all/10-lab.yml",
+        "kubeadm_ignore_preflight_errors: [SystemVerification, Swap]",
+    );
+    start_empty(lab, system, "node3");
+    lab.sh("node3", "rm /etc/yum.repos.d/docker-ce.repo");
+    replace_worker(lab, "node3");
+    let versions = |host| lab.sh(host, "rpm -q containerd.io kubelet kubeadm");
+    assert_eq!(versions("node3"), versions("node2"));
 }
 
 #[test]

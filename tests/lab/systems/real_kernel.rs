@@ -51,6 +51,23 @@ fn a_worker_with_its_own_kernel_is_added_upgraded_patched_and_replaced() {
         .assert_healthy("a replacement");
 }
 
+/// With Debian's policy, which only logs.
+#[test]
+#[ignore = "minutes without acceleration: make test-long"]
+fn a_new_file_gets_its_selinux_label_and_an_old_one_keeps_its_own() {
+    let mut lab = TestLab::without_hosts("selinux");
+    lab.start_machine("virtual-selinux", "node1");
+    lab.write_inventory();
+    let copy = |content: &str| {
+        let arguments = format!("content={content} dest=/etc/exports");
+        lab.succeed(&["exec", "node1", "-m", "copy", "-a", &arguments]);
+        lab.sh("node1", "stat -c %C /etc/exports")
+    };
+    assert_eq!(copy("one"), "system_u:object_r:exports_t:s0");
+    lab.sh("node1", "chcon -t tmp_t /etc/exports");
+    assert_eq!(copy("two"), "system_u:object_r:tmp_t:s0");
+}
+
 fn swap_and_a_missing_module_are_refused(lab: &TestLab) {
     let module = "/lib/modules/$(uname -r)/modules.dep.bin";
     lab.sh("node3", &format!("mv {module} /root/"));
@@ -62,17 +79,15 @@ fn swap_and_a_missing_module_are_refused(lab: &TestLab) {
         ],
     );
     lab.sh("node3", &format!("mv /root/modules.dep.bin {module}"));
-    // The lab's kubelets accept swap, because its hosts may have that of this machine.
     lab.sh(
         "node3",
         "fallocate -l 16M /swap && chmod 600 /swap && mkswap -q /swap && swapon /swap",
     );
-    lab.declare(&["node3"], &[]);
-    lab.set_variables("kubelet_configuration: {}");
-    lab.kopsrun(&["apply", "--plan"])
-        .says(5, &["node3: swap is on"]);
-    lab.set_variables("{}");
-    lab.declare(&PLANE, &NODES[1..]);
+    // The other hosts have the swap of this machine, and a cluster that lives with swap takes more of it.
+    if lab.sh("node2", "sed 1d /proc/swaps").is_empty() {
+        lab.kopsrun(&ADD).says(5, &["node3: swap is on"]);
+    }
+    lab.sh("node3", "swapoff -a");
 }
 
 fn a_new_kernel_is_booted(lab: &TestLab) {

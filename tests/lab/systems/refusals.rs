@@ -5,6 +5,7 @@ use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, ONE_PLANE};
 use crate::nodes::arrange;
+use serde_json::json;
 
 const PLAN: [&str; 2] = ["apply", "--plan"];
 const ACCEPTED: &str = "Start the control plane on node1";
@@ -85,6 +86,41 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
         ],
     );
     lab.sh("node1", "[ ! -e /var/lib/kopsrun ]");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn ranges_are_checked_in_the_real_manifests_of_add_ons() {
+    let lab = two_machines("addons", "debian13");
+    let directory = lab.run(&["fetch-add-ons"]);
+    let operator = "operator-crds.yaml tigera-operator.yaml custom-resources.yaml";
+    for (files, pods, code, words) in [
+        ("kube-flannel.yml", "10.244.0.0/16", 2, ACCEPTED),
+        ("kube-flannel.yml", "10.50.0.0/16", 5, "flannel's manifest"),
+        ("calico.yaml", "10.244.0.0/16", 2, ACCEPTED),
+        (operator, "192.168.0.0/16", 2, ACCEPTED),
+        (
+            operator,
+            "10.244.0.0/16",
+            5,
+            "custom-resources.yaml, replace 192.168.0.0/16",
+        ),
+        (
+            "cilium.yaml",
+            "10.244.0.0/16",
+            5,
+            "(10.0.0.0/8) overlaps `kube_service_addresses`",
+        ),
+        ("cilium-node-ranges.yaml", "10.244.0.0/16", 2, ACCEPTED),
+    ] {
+        let paths = files
+            .split(' ')
+            .map(|name| format!("{}/{name}", directory.trim()));
+        let variables =
+            json!({ "kube_network_manifest": Vec::from_iter(paths), "kube_pods_subnet": pods });
+        lab.set_variables(&variables.to_string());
+        lab.kopsrun(&PLAN).says(code, &[words]);
+    }
 }
 
 fn closed_ports_are_opened_as_advised(lab: &TestLab) {
