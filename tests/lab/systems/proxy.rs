@@ -37,7 +37,7 @@ fn a_cluster_lives_behind_a_proxy_and_gets_containerd_2() {
     );
     lab.set_variables(&format!("http_proxy: {url}\nhttps_proxy: {url}\n"));
     create_add_and_replace(&mut lab, "debian13", |lab, host| {
-        drop(put_behind_proxy(lab, host))
+        drop(put_behind_proxy(lab, host));
     });
     upgrade_waits_for_dpkg_before_the_drain(&lab);
     lab.kopsrun(&["apply", "--plan"]).says(5, &["kube_version"]);

@@ -96,7 +96,7 @@ fn its_inventory_gives_a_cluster_in_which_node4_is_replaced() {
     let check = |lab: &TestLab, after| {
         ClusterCheck::of(lab, &PLANES, &NODES)
             .in_network("192.168.56")
-            .assert_healthy(after)
+            .assert_healthy(after);
     };
     check(&lab, "apply");
     bring_up(&mut lab, "node4");
