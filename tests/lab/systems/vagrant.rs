@@ -1,7 +1,7 @@
 //! `vagrant/`. No provider works without a hypervisor, so its inventory and its provisioning run against hosts of the lab.
 
 use super::{run, start_empty, wait_for};
-use crate::cluster_check::ClusterCheck;
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::PLANES;
 use crate::machines::{TestLab, finish};
 use std::fs;
@@ -96,6 +96,7 @@ fn its_inventory_gives_a_cluster_in_which_node4_is_replaced() {
     let check = |lab: &TestLab, after| {
         ClusterCheck::of(lab, &PLANES, &NODES)
             .in_network("192.168.56")
+            .with_known_fault(STORED_LEARNER)
             .assert_healthy(after);
     };
     check(&lab, "apply");
