@@ -55,9 +55,9 @@ impl OperationSummary {
             RunEnd::Done => ("done", LineTone::Good),
             RunEnd::Refused if says_unchanged => ("refused", LineTone::Bad),
             RunEnd::Refused => ("refused, nothing was changed", LineTone::Bad),
-            RunEnd::Unwound => ("failed and rolled back", LineTone::Bad),
             RunEnd::Stuck => ("STUCK half-way, your decision is needed", LineTone::Bad),
-            RunEnd::Failed => ("failed", LineTone::Bad),
+            // Not all is ever taken back: a new machine keeps its packages. The operation's hint says what was.
+            RunEnd::Unwound | RunEnd::Failed => ("failed", LineTone::Bad),
             RunEnd::Interrupted => ("interrupted", LineTone::Warning),
         };
         let mentions: Vec<&str> = next.iter().map(String::as_str).chain(message).collect();

@@ -273,7 +273,7 @@ fn faults(error: &PlayError) -> StepFailure {
 /// Passes events on and remembers the failures among them.
 struct FailureWatch {
     run: Arc<RecordedRun>,
-    failed: Mutex<BTreeSet<(String, String)>>,
+    failed: Mutex<BTreeSet<(String, String, String)>>,
     unreached_delegate: OnceLock<String>,
     span: tracing::Span,
 }
@@ -281,10 +281,21 @@ struct FailureWatch {
 impl FailureWatch {
     fn failure(&self, host: &str, what: &str) -> StepFailure {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
-        let each: Vec<String> = failed
-            .iter()
-            .map(|(task, why)| format!("'{task}': {why}"))
-            .collect();
+        let each = Vec::from_iter(
+            failed
+                .iter()
+                .map(|(_, task, why)| format!("'{task}': {why}"))
+                .collect::<BTreeSet<_>>(),
+        );
+        // Of several hosts, only those are named that have failed.
+        let hosts = Vec::from_iter(BTreeSet::from_iter(
+            failed.iter().map(|(host, ..)| host.as_str()),
+        ));
+        let host = if host.contains(',') && !hosts.is_empty() {
+            &hosts.join(", ")
+        } else {
+            host
+        };
         StepFailure::new(match each.as_slice() {
             [] => format!("{host}: {what} failed"),
             each => format!("{host}: {}", each.join("; ")),
@@ -310,6 +321,7 @@ impl FailureWatch {
                 .get_or_init(|| format!("'{task}': {why}"));
         }
         if let RunEvent::HostResult {
+            host,
             task,
             status: TaskStatus::Failed | TaskStatus::Unreachable,
             message,
@@ -320,7 +332,7 @@ impl FailureWatch {
             self.failed
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
-                .insert((task.clone(), why));
+                .insert((host.to_string(), task.clone(), why));
         }
     }
 }

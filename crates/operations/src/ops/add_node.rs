@@ -135,7 +135,11 @@ impl Operation for AddOptions {
             let subject = format!("{}:", self.nodes.join(", "));
             done = outcome::report_joined(&cx.site, &self.nodes, &subject).await;
         }
-        Ok(ended.into_report(cx, done, "the changes were rolled back"))
+        Ok(ended.into_report(
+            cx,
+            done,
+            "no node was changed; new machines keep what was installed",
+        ))
     }
 }
 

@@ -172,7 +172,13 @@ impl Operation for ReplaceOptions {
             node::forget_facts(cx, new);
             done = outcome::report_joined(&cx.site, &[new.to_owned()], &format!("{new} is")).await;
         }
-        Ok(ended.into_report(cx, done, &format!("the changes to {old} were rolled back")))
+        Ok(ended.into_report(
+            cx,
+            done,
+            &format!(
+                "the changes to {old} were rolled back; the new machine keeps what was installed"
+            ),
+        ))
     }
 }
 
