@@ -33,11 +33,13 @@ fill_rpm_repositories() { # the served directory, one to work in
   # The image has the files of these.
   for name in rpm openssl iptables tool; do make_rpm "$root" "$1/baseos" $name 1 1 Lab; done
   make_rpm "$root" "$1/baseos" tool 2 1 Lab
+  make_rpm "$root" "$1/baseos" runc 1 1 Lab
+  make_rpm "$root" "$1/baseos" podman 1 1 Lab 'Requires: runc'
   install -D -t "$root/usr/bin" "$(image_dir)"/usr/bin/{containerd,containerd-shim-runc-v2,ctr} "$(image_dir)/usr/sbin/runc"
   install -D -m 644 -t "$root/usr/lib/systemd/system" "$(image_dir)/usr/lib/systemd/system/containerd.service"
   echo 'disabled_plugins = ["cri"]' | install -D -m 644 /dev/stdin "$root/etc/containerd/config.toml"
   make_rpm "$root" "$1/docker-ce" containerd.io "$("$root/usr/bin/containerd" --version | grep -oE '[0-9]+\.[0-9]+\.[0-9]+' | head -1)" 3.1 Docker \
-    'Provides: containerd runc'
+    $'Provides: containerd\nConflicts: runc'
   for deb in "$1"/core*/*/*/deb/*.deb; do
     name=$(dpkg-deb -f "$deb" Package)
     dpkg-deb -x "$deb" "$root"

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 const PLANE: [&str; 1] = ["node1"];
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 const AS_OPS: &str = "ansible_user: ops\nansible_become: true\n";
+const UNLOCK: &str = "dnf versionlock delete kubeadm kubelet kubectl";
 const QUICKLY: &str = "--yes --soak=0 --without-backup";
 
 /// Runs these words, which must succeed.
@@ -101,6 +102,13 @@ fn cluster_lives_on_rpm(system: &str) {
     let mut lab = two_machines(system, system);
     lab.set_variables(AS_OPS);
     create_add_and_replace(&mut lab, system, |_, _| ());
+    lab.sh(
+        "node2",
+        "dnf -q --setopt='disable_excludes=all,*' versionlock add kubeadm kubelet kubectl",
+    );
+    lab.kopsrun(&["upgrade", "--to", NEW, "--plan", "--without-backup"])
+        .says(5, &["node2: dnf's versionlock", UNLOCK]);
+    lab.sh("node2", UNLOCK);
     upgrade(&lab);
     run(&lab, &format!("patch {QUICKLY}"));
     for host in NODES {

@@ -43,6 +43,12 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
             "nothing answers at the API endpoint",
         ),
         ("http_proxy: proxy:3128", 5, "`http_proxy` must be a URL"),
+        ("kube_version: 1.33.1", 5, "has no Kubernetes 1.33.1"),
+        (
+            "kube_pods_subnet: '10.244.0.0/16,fd00:1::/56'",
+            5,
+            "no dual-stack network",
+        ),
         (
             "kube_version: 1.32.1",
             5,
@@ -63,6 +69,7 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
         lab.kopsrun(&PLAN).says(code, &[words]);
     }
     lab.set_variables("{}");
+    faults_of_a_machine_are_named(&lab);
     closed_ports_are_opened_as_advised(&lab);
 
     start_empty(&mut lab, "flatcar", "node3");
@@ -71,6 +78,12 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
         .says(5, &["node3: it has neither apt nor dnf"]);
     start_empty(&mut lab, "dnf5", "node4");
     lab.declare(&PLANE, &["node4"]);
+    lab.sh("node4", "dnf -qy install podman");
+    lab.kopsrun(&PLAN)
+        .says(5, &["node4: dnf can't install containerd", "podman"]);
+    lab.sh("node4", "dnf -qy remove podman runc");
+    lab.kopsrun(&PLAN).says(2, &[ACCEPTED]);
+    lab.declare(&["node4"], &[]);
     lab.set_variables("kube_version: 1.33.1");
     lab.kopsrun(&PLAN).says(
         5,
@@ -120,6 +133,46 @@ fn ranges_are_checked_in_the_real_manifests_of_add_ons() {
             json!({ "kube_network_manifest": Vec::from_iter(paths), "kube_pods_subnet": pods });
         lab.set_variables(&variables.to_string());
         lab.kopsrun(&PLAN).says(code, &[words]);
+    }
+    lab.set_variables(&format!(
+        "kube_addon_manifests: [{}/custom-resources.yaml]",
+        directory.trim()
+    ));
+    lab.kopsrun(&PLAN).says(5, &["Calico's manifest"]);
+}
+
+/// From reports: kubeadm#1292, k3s#7372, and a list of the repository that Kubernetes has shut down.
+fn faults_of_a_machine_are_named(lab: &TestLab) {
+    for (plant, words, repair) in [
+        (
+            "cp /etc/resolv.conf /root/; echo nameserver 127.0.0.1 >/etc/resolv.conf",
+            "node1: /etc/resolv.conf has the name server 127.0.0.1",
+            "cp /root/resolv.conf /etc/",
+        ),
+        (
+            "mount --bind -o noexec /var/lib/dpkg /var/lib/dpkg",
+            "node1: programs must run in /var/lib/dpkg/info",
+            "umount /var/lib/dpkg",
+        ),
+        (
+            "mount -t tmpfs -o noexec none /opt",
+            "node1: programs must run in /opt/cni/bin",
+            "umount /opt",
+        ),
+        (
+            "echo deb http://10.99.0.1:8081/ kubernetes-xenial main >/etc/apt/sources.list.d/old.list",
+            "node1: apt-get update fails: The repository 'http://10.99.0.1:8081 kubernetes-xenial",
+            "rm /etc/apt/sources.list.d/old.list",
+        ),
+        (
+            "systemd-run -q --unit haproxy --socket-property ListenStream=6443 true",
+            "node1: another program listens on port 6443",
+            "systemctl stop haproxy.socket",
+        ),
+    ] {
+        lab.sh("node1", plant);
+        lab.kopsrun(&PLAN).says(5, &[words]);
+        lab.sh("node1", repair);
     }
 }
 
@@ -184,7 +237,8 @@ fn a_read_only_usr_takes_only_programs_of_opt() {
     for host in &workers[..3] {
         lab.sh(host, MOVE_TO_OPT);
     }
-    run(lab, "add-node node7 --yes");
+    let added = run(lab, "add-node node7 --yes").text();
+    assert!(!added.contains("iptables"), "{added}");
     lab.kopsrun(&["patch", "--limit", "node7", "--plan"])
         .says(5, &["neither apt nor dnf"]);
     ClusterCheck::new(&cluster, &PLANE, &[&ONE_PLANE[..], &["node7"]].concat())

@@ -46,7 +46,7 @@ const UNSUPPORTED: [(&str, &str, &str); 6] = [
 
 fn is_off(value: &Json) -> bool {
     let text = value.to_string().trim_matches('"').to_lowercase();
-    ["", "null", "false", "no", "[]", "{}"].contains(&text.as_str())
+    ["", "null", "false", "no", "0", "[]", "{}"].contains(&text.as_str())
 }
 
 fn is_supported(value: &Json, supported: &str) -> bool {

@@ -20,7 +20,7 @@ const FIND_HOLDER: &str = r#"for pid in $(awk '$(NF-3) > 0 {print "/proc/" $(NF-
 done
 exit 0"#;
 
-/// Prints the version of containerd that the machine has, or would get as `$package`. dnf may answer that there is none.
+/// Prints the version of containerd that the machine has, or would get as `$package`. dnf may answer `none`, or with a conflict.
 /// apt's lists may be old or missing, so no answer of it is final.
 const FIND_CONTAINERD: &str = r#"export LC_ALL=C
 if systemctl cat containerd.service >/dev/null 2>&1; then
@@ -30,15 +30,27 @@ elif [ -e /etc/debian_version ]; then
 else
   found=$(dnf -qy repoquery --qf '%{version}\n' "$package") || exit
   [ -n "$found" ] || found=$(dnf -qy repoquery --qf '%{version}\n' --whatprovides "$package") || exit
-  echo "${found:-none}" | sort -V | tail -n 1
+  dnf -q --assumeno install "$package" 2>&1 | grep -m 1 -E '^ *Problem' || echo "${found:-none}" | sort -V | tail -n 1
 fi"#;
 
-/// Asks as the installation will, so the package manager's own proxy and certificates count. Prints `none` if dnf finds no such version.
+/// Fails as `apt-get update` will, for a source that is gone or whose key has expired. It gets no lists, and runs no hooks.
+const TRY_APT_SOURCES: &str = r#"[ -e /etc/debian_version ] || exit 0
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+chmod 755 "$work"
+printf '#clear %s;\n' Acquire::IndexTargets APT::Update >"$work/settings"
+mkdir "$work/lists"
+LC_ALL=C apt-get -qq -c "$work/settings" -o Dir::State::Lists="$work/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
+  -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >"$work/said" 2>&1 || grep -m 1 '^E:' "$work/said" || true"#;
+
+/// Asks as the installation will, so the package manager's own proxy and certificates count. Prints `none` if there is no such version.
+/// A mirror may have its list only compressed: then the version isn't known here.
 const ASK_REPOSITORY: &str = r#"work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ -e /etc/debian_version ]; then
   get() { /usr/lib/apt/apt-helper -o APT::Sandbox::User=root -o Acquire::Retries=0 -o Acquire::http::Timeout=20 download-file "$url/deb/$1" "$work/$1"; }
-  get InRelease >/dev/null 2>&1 || get Release >/dev/null
+  get InRelease >/dev/null 2>&1 || get Release >/dev/null || exit
+  ! get Packages >/dev/null 2>&1 || grep -qF "Version: $version-" "$work/Packages" || echo none
 else
   found=$(dnf -q --setopt=cachedir="$work" --setopt=system_cachedir="$work" --setopt=timeout=20 --setopt=retries=1 --repofrompath="asked,$url/rpm/" \
     --repo=asked --setopt=asked.skip_if_unavailable=False --setopt='disable_excludes=all,*' repoquery "kubeadm-$version") || exit
@@ -84,7 +96,7 @@ fn read_repository(site: &ClusterSite, host: &str) -> String {
 /// The version of containerd that a machine with apt or dnf will run. None: it can't be known before the installation.
 ///
 /// # Errors
-/// It has no containerd, and dnf finds none.
+/// It has no containerd, and dnf finds none or can't install it.
 pub(crate) async fn find_containerd(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -104,7 +116,28 @@ pub(crate) async fn find_containerd(
     match ask(site, remote, "its package sources", &script).await?.as_str() {
         "none" => Err(StepFailure::new(format!("{}: no package source offers {package}", remote.name))
             .hint("Red Hat's systems have it in Docker's repository: curl -fsSL -o /etc/yum.repos.d/docker-ce.repo https://download.docker.com/linux/rhel/docker-ce.repo")),
+        problem if problem.contains("Problem") => Err(StepFailure::new(format!("{}: dnf can't install {package}: {:.300}", remote.name, problem.trim()))
+            .hint(format!("remove the packages that conflict with it, often podman, buildah and runc; to see them there: dnf install {package}"))),
         version => Ok(ReleaseVersion::parse(version)),
+    }
+}
+
+/// # Errors
+/// One of the machine's own sources makes `apt-get update` fail.
+pub(crate) async fn check_own_sources(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+) -> Result<(), StepFailure> {
+    match ask(site, remote, "its package sources", TRY_APT_SOURCES)
+        .await?
+        .strip_prefix("E: ")
+    {
+        Some(why) => Err(StepFailure::new(format!(
+            "{}: apt-get update fails: {why:.300}",
+            remote.name
+        ))
+        .hint("correct or remove that source in /etc/apt/sources.list or /etc/apt/sources.list.d")),
+        None => Ok(()),
     }
 }
 

@@ -105,7 +105,9 @@ fn build_environment(
         match value(name)? {
             found if found.is_null() || found == "" => {}
             Json::String(url)
+                // Else a part of the password would be taken for the proxy's name, and shown in errors.
                 if is_plain(&url)
+                    && url.rsplit_once('@').is_none_or(|(user, _)| user.matches(['@', '#', '?', '/']).count() == 2)
                     && ["http://", "https://"]
                         .iter()
                         .any(|scheme| url.starts_with(scheme)) =>
@@ -117,7 +119,7 @@ fn build_environment(
                 return Err(StepFailure::new(format!(
                     "{host}: `{name}` must be a URL such as http://proxy.example.org:3128"
                 ))
-                .hint("in a password, write spaces and quotes as %20 and %22"));
+                .hint("in a password, write special characters as in a URL: %40 for @, %23 for #, %20 for a space"));
             }
         }
     }
@@ -186,7 +188,11 @@ mod tests {
 
     #[test]
     fn a_wrong_url_is_refused_without_its_password() {
-        for url in ["u:secret@proxy:3128", "http://u:secret\nLD_PRELOAD=x@proxy"] {
+        for url in [
+            "u:secret@proxy:3128",
+            "http://u:a@secret#b@proxy",
+            "http://u:secret\nLD_PRELOAD=x@proxy",
+        ] {
             let line = build(&json!({ "http_proxy": url }))
                 .expect_err(url)
                 .to_line();

@@ -38,16 +38,26 @@ pub(crate) struct NewMachineInspection {
     pub(crate) has_cgroup_v1: bool,
     /// Of those that every node needs.
     pub(crate) missing_modules: Vec<&'static str>,
+    /// Those of [`PROGRAM_DIRECTORIES`] that are mounted `noexec`.
+    pub(crate) noexec_directories: Vec<&'static str>,
 }
 
 /// The cloud images of Red Hat's family have `br_netfilter` in a package of its own, which must fit the kernel that runs.
 pub(crate) const INSTALL_MODULES: &str = "install the modules of the running kernel: dnf install kernel-modules-extra-$(uname -r), or apt-get install linux-modules-extra-$(uname -r)";
+
+/// dpkg runs the scripts of packages there, and the container runtime its network plugins.
+const PROGRAM_DIRECTORIES: [&str; 2] = ["/var/lib/dpkg/info", "/opt/cni/bin"];
 
 const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
 [ ! -d /run/systemd/system ] || echo systemd
 echo "kernel $(uname -r)"
 # A container has the modules of its host.
 for name in $modules; do [ -d /sys/module/$name ] || modprobe -qn $name || systemd-detect-virt -qc || echo "lacks $name"; done 2>/dev/null
+for name in $directories; do
+  dir=$name
+  case $name in /opt/*) until [ -e "$dir" ]; do dir=$(dirname "$dir"); done ;; esac
+  ! findmnt -no OPTIONS -T "$dir" | tail -n 1 | grep -qw noexec || echo "noexec $name"
+done 2>/dev/null
 [ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
   awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
   ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
@@ -56,15 +66,12 @@ for name in $modules; do [ -d /sys/module/$name ] || modprobe -qn $name || syste
 impl NewMachineInspection {
     pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
-        let modules = format!("modules='{}'", USUAL_MODULES.join(" "));
-        let script = [
-            clock::SCRIPT,
-            disk::FUNCTION,
-            READ_CGROUPS,
-            &modules,
-            SCRIPT,
-        ]
-        .join("\n");
+        let lists = format!(
+            "modules='{}' directories='{}'",
+            USUAL_MODULES.join(" "),
+            PROGRAM_DIRECTORIES.join(" ")
+        );
+        let script = [clock::SCRIPT, disk::FUNCTION, READ_CGROUPS, &lists, SCRIPT].join("\n");
         let (text, kernel, authority) = tokio::join!(
             remote.script(&script),
             remote.read_kernel(),
@@ -94,6 +101,9 @@ impl NewMachineInspection {
                 "systemd" => look.systemd = true,
                 "kernel" => look.kernel = ReleaseVersion::parse(value),
                 "cgroup-v1" => look.has_cgroup_v1 = true,
+                "noexec" => look
+                    .noexec_directories
+                    .extend(PROGRAM_DIRECTORIES.iter().find(|name| **name == value)),
                 "lacks" => look
                     .missing_modules
                     .extend(USUAL_MODULES.iter().find(|name| **name == value)),
@@ -148,6 +158,9 @@ impl NewMachineInspection {
                 self.missing_modules.join(" and ")
             ));
         }
+        problems.extend(self.noexec_directories.iter().map(|directory| {
+            format!("programs must run in {directory}, but its file system is mounted noexec: remount it with exec, and change /etc/fstab")
+        }));
         if self.skew > clock::LIMIT.as_secs() {
             problems.push(format!(
                 "its clock differs from the controller's by {} s: turn on time synchronisation",

@@ -209,7 +209,13 @@ impl NodeSystem {
         }
         found.tools = tools
             .iter()
-            .filter_map(|(name, path)| Some(((*name).to_owned(), found.owner(path)?.to_owned())))
+            .filter_map(|(name, path)| {
+                // Flatcar has its commands without packages.
+                let package = found
+                    .owner(path)
+                    .or(found.manager.is_empty().then_some(name))?;
+                Some(((*name).to_owned(), package.to_owned()))
+            })
             .collect();
         found
             .programs

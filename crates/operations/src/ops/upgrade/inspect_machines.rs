@@ -25,6 +25,7 @@ kubeadm=/var/lib/kubelet/kubeadm-flags.env
 cat $kubeadm 2>/dev/null | names kubeadm
 { systemctl cat kubelet; systemctl show kubelet -p EnvironmentFiles --value | sed 's/ (.*//' | grep -vx $kubeadm | xargs -r cat; } 2>/dev/null | names configured
 kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
+! grep -qsE '^(name *= *"|[0-9]+:)?kube(adm|let|ctl)("|-[0-9])' /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml || echo version-lock
 toml=/etc/containerd/config.toml
 ! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
@@ -63,6 +64,12 @@ pub(super) async fn check(
         }
         let found = read_findings(&remote, &machine).await?;
         let has = |finding: &str| found.lines().any(|line| line == finding);
+        // apt's holds are lifted and set again. A lock names its version, so dnf would later go back to that.
+        if has("version-lock") && target.provisioner == NodeProvisioner::Kubeadm {
+            return Err(StepFailure::new(format!("{host}: dnf's versionlock keeps Kubernetes at its version"))
+                .hint("on each node that has it: dnf versionlock delete kubeadm kubelet kubectl")
+                .hint("to keep them out of other updates, write exclude=kubeadm kubelet kubectl into their file in /etc/yum.repos.d"));
+        }
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
                 let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");

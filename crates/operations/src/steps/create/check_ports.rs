@@ -4,7 +4,7 @@ use super::create_context::{CreateContext, PlannedNode};
 use crate::engine::StepFailure;
 use crate::facts::spec::ApiEndpoint;
 use crate::steps::closed_ports::{self, ClosedPort, ETCD_PORTS, KUBELET_PORT, can_connect};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::kube::PORT;
 
 fn list_ports(node: &PlannedNode) -> Vec<u16> {
@@ -15,11 +15,38 @@ fn list_ports(node: &PlannedNode) -> Vec<u16> {
     own.chain([KUBELET_PORT]).collect()
 }
 
+/// Prints the ports that listen, in hexadecimal. An empty machine may lack `ss`.
+const LIST_LISTENERS: &str = r#"cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '$4 == "0A" {sub(/.*:/, "", $2); print $2}'"#;
+
+/// kubeadm finds that too, but only after the packages are installed.
+async fn refuse_used_ports(node: &PlannedNode) -> Result<(), StepFailure> {
+    let text = node.remote.script(LIST_LISTENERS).await?;
+    let is_ignored = |port: u16| {
+        let mut names = node.registration.ignored_errors.iter();
+        names.any(|name| name == "all" || name.eq_ignore_ascii_case(&format!("Port-{port}")))
+    };
+    let is_used =
+        |port: &u16| text.lines().any(|line| line == format!("{port:04X}")) && !is_ignored(*port);
+    list_ports(node)
+        .into_iter()
+        .find(is_used)
+        .map_or(Ok(()), |port| {
+            let why = format!(
+                "{}: another program listens on port {port}, which Kubernetes needs",
+                node.host()
+            );
+            Err(StepFailure::new(why).hint(format!(
+                "stop it, or give it another port; to find it there: ss -ltnp sport = :{port}"
+            )))
+        })
+}
+
 /// Returns notes for the plan. Only for machines on which nothing has begun: a listener would be in the way of a server that starts.
 ///
 /// # Errors
-/// A control-plane machine can't reach a port of another machine, or a worker can't reach an API server's.
+/// A port is in use, a control-plane machine can't reach a port of another machine, or a worker can't reach an API server's.
 pub(super) async fn check_ports(creation: &CreateContext) -> Result<Vec<String>, StepFailure> {
+    try_join_all(Vec::from_iter(creation.nodes.iter().map(refuse_used_ports))).await?;
     let mut probes = Vec::new();
     for plane in creation.control_plane_hosts() {
         for other in creation

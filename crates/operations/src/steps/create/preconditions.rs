@@ -5,7 +5,7 @@ use super::kubeadm_config::OLDEST_MINOR;
 use super::local_balancer::has_other_nginx;
 use super::machine_state::CreationState;
 use super::prepare::MachinePreparation;
-use super::ranges::{AddressRange, check_add_on, check_overlap, read_ranges};
+use super::ranges::{AddressRange, check_add_on, check_overlap, read_ranges, refuse_dual_stack};
 use super::{ClusterPresence, ClusterSeed, RESET};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -17,6 +17,7 @@ use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::steps::inspect_machine::NewMachineInspection;
 use crate::steps::machine_rules;
 use futures::future::try_join_all;
+use kopsrun_cluster::quote;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -130,14 +131,10 @@ pub(super) async fn check_machines(
     }
     let mut ranges = read_ranges(&creation.documents.cluster["networking"])?;
     // A restored cluster keeps its ranges, good or bad.
-    let network = creation
-        .spec
-        .network_manifests
-        .iter()
-        .filter(|_| !creation.has_seed());
-    let manifests = read_manifests(network)?;
+    let manifests = read_manifests(creation.spec.manifests().filter(|_| !creation.has_seed()))?;
     if !creation.has_seed() {
         check_overlap(&ranges)?;
+        refuse_dual_stack(&ranges)?;
     }
     for manifest in &manifests {
         let own = check_add_on(&ranges, manifest)?;
@@ -238,6 +235,10 @@ async fn list_problems(
         }
         _ => {}
     }
+    // A restored cluster has its own Corefile.
+    if !creation.has_seed() {
+        problems.extend(check_resolver(creation, node).await?);
+    }
     for (variable, range) in ranges {
         if address.parse().is_ok_and(|address| range.contains(address)) {
             problems.push(format!(
@@ -250,6 +251,36 @@ async fn list_problems(
         .iter()
         .map(|problem| format!("{}: {problem}", node.host()));
     Ok((inspection, problems.collect()))
+}
+
+/// Prints the file that the kubelet will give to pods, and its name servers. kubeadm avoids the stub of systemd-resolved by itself.
+const READ_RESOLVER: &str = r#"[ -n "$file" ] || { file=/etc/resolv.conf; ! systemctl -q is-active systemd-resolved || file=/run/systemd/resolve/resolv.conf; }
+echo "$file"; awk '$1 == "nameserver" {print $2}' "$file" 2>/dev/null || true"#;
+
+/// CoreDNS forwards to the node's name servers. It doesn't start without one, and a loopback address would be CoreDNS itself.
+/// <https://coredns.io/plugins/loop/#troubleshooting-loops-in-kubernetes-clusters>
+async fn check_resolver(
+    creation: &CreateContext,
+    node: &PlannedNode,
+) -> Result<Option<String>, StepFailure> {
+    let own = creation.documents.kubelet["resolvConf"].as_str();
+    if own == Some("") || creation.documents.cluster["dns"]["disabled"] == true {
+        return Ok(None);
+    }
+    let script = format!("file={}\n{READ_RESOLVER}", quote(own.unwrap_or_default()));
+    let text = node.remote.script(&script).await?;
+    let mut lines = text.lines();
+    let file = lines.next().unwrap_or_default();
+    let servers = Vec::from_iter(lines);
+    let is_loopback = |server: &&&str| server.parse::<IpAddr>().is_ok_and(|one| one.is_loopback());
+    let fault = match servers.iter().find(is_loopback) {
+        Some(server) => format!("the name server {server}, which pods can't reach"),
+        None if servers.is_empty() => "no name server".to_owned(),
+        None => return Ok(None),
+    };
+    Ok(Some(format!(
+        "{file:.200} has {fault}, so CoreDNS wouldn't start: correct it, or name another file in `kubelet_configuration: {{resolvConf: FILE}}`"
+    )))
 }
 
 #[cfg(test)]

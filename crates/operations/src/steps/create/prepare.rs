@@ -140,6 +140,7 @@ impl MachinePreparation {
             return Ok(None);
         }
         package_manager::check_repository(site, remote, self.version).await?;
+        package_manager::check_own_sources(site, remote).await?;
         package_manager::find_containerd(site, remote).await
     }
 
@@ -247,10 +248,7 @@ impl MachinePreparation {
             proxy::step_variable(site, [host])?,
         ];
         let variables = vars(self.list_variables().into_iter().chain(own));
-        self.step_file().run(host, TAG, variables).await.map_err(|why| match bundle {
-            Some(_) => why,
-            None => why.hint("the machine needs its distribution's package containerd, and must reach `kube_package_repository`"),
-        })?;
+        self.step_file().run(host, TAG, variables).await?;
         if let Some(bundle) = bundle {
             bundle.import_images().await?;
         }

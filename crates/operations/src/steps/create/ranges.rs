@@ -82,6 +82,16 @@ pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), S
     Ok(())
 }
 
+/// Each node would need an address of both families.
+pub(super) fn refuse_dual_stack(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), StepFailure> {
+    let is_mixed =
+        |pair: &&[(&str, AddressRange<'_>)]| pair[0].1.first.is_ipv4() != pair[1].1.first.is_ipv4();
+    ranges.windows(2).find(is_mixed).map_or(Ok(()), |pair| {
+        let why = format!("the ranges {} and {} are of two IP families, and kopsrun creates no dual-stack network", pair[0].1.text, pair[1].1.text);
+        Err(StepFailure::new(why).hint(format!("give {PODS} and {SERVICES} one range each, of the same family")))
+    })
+}
+
 /// Returns the add-on's ranges that are beside those of `ranges`: no node may have an address in them either.
 ///
 /// # Errors
