@@ -239,6 +239,11 @@ fn a_read_only_usr_takes_only_programs_of_opt() {
     }
     let added = run(lab, "add-node node7 --yes").text();
     assert!(!added.contains("iptables"), "{added}");
+    // No registry has the image of the checker's pods.
+    lab.sh(
+        "node7",
+        "/opt/bin/ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1",
+    );
     lab.kopsrun(&["patch", "--limit", "node7", "--plan"])
         .says(5, &["neither apt nor dnf"]);
     ClusterCheck::new(&cluster, &PLANE, &[&ONE_PLANE[..], &["node7"]].concat())
