@@ -124,21 +124,19 @@ fn run_firewall_cmd(options: &str) -> String {
 }
 
 fn advise_opening(firewall: &str, ports: &BTreeSet<u16>) -> String {
-    let list = |format: fn(&u16) -> String, separator| {
-        Vec::from_iter(ports.iter().map(format)).join(separator)
-    };
+    let list = |format: fn(&u16) -> String| Vec::from_iter(ports.iter().map(format));
     match firewall {
         "firewalld" => format!(
             "firewalld is on; open them there: {}",
-            run_firewall_cmd(&list(|port| format!("--add-port={port}/tcp"), " "))
+            run_firewall_cmd(&list(|port| format!("--add-port={port}/tcp")).join(" "))
         ),
         "ufw" => format!(
             "ufw is on; open them there: ufw allow {}/tcp",
-            list(u16::to_string, ",")
+            list(u16::to_string).join(",")
         ),
         _ => format!(
             "open {} for the other nodes, in the rules of nftables or iptables, or in the network's firewall",
-            list(u16::to_string, ", ")
+            list(u16::to_string).join(", ")
         ),
     }
 }

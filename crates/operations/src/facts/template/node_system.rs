@@ -325,7 +325,7 @@ mod tests {
 program /usr/bin/containerd 5\nprogram /usr/bin/kubelet 7\nprogram /opt/$(x) 1\nsha256 ab /usr/bin/kubelet\ntool socat /usr/bin/socat
 owner containerd /usr/bin/containerd\nowner containerd /lib/containerd.service\nowner containerd /etc/config.toml
 owner kubelet /usr/bin/kubelet\nowner kubelet /usr/lib/kubelet.service\nowner openssh-server- /usr/bin/socat
-package containerd 1.6 install distribution\npackage kubelet 1.34.3-1.1 hold Kubernetes Authors\nrelease debian 12";
+package containerd 1.6 install distribution\npackage kubelet 1.34.3-1.1 hold Kubernetes Authors\nrelease debian 12\nmanager apt";
 
     #[test]
     fn files_of_the_distribution_are_not_copied() {
