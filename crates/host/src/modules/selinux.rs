@@ -1,5 +1,5 @@
 //! `selinux`: mode and policy of SELinux, now and at boot. The kernel says what is now (/sys/fs/selinux), a file what
-//! will be. No host of our tests has SELinux: parts that need it are tested with files that stand for it.
+//! will be. The parts that need SELinux are tested with files that stand for it.
 
 use crate::files::{self, FileAttributes};
 use crate::modules::replace_file;
