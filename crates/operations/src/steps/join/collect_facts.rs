@@ -69,7 +69,6 @@ pub(super) async fn read_machine(
         host: host.to_owned(),
         who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,
-        id: look.id.clone(),
         inspection: look.clone(),
         plan: MachinePlan::default(),
         is_prepared: AtomicBool::default(),

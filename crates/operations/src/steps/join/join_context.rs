@@ -31,8 +31,6 @@ pub(super) struct NewNode {
     /// Name and address in Kubernetes.
     pub(super) who: NodeNames,
     pub(super) remote: RemoteHost,
-    /// `/etc/machine-id`
-    pub(super) id: String,
     pub(super) inspection: NewMachineInspection,
     pub(super) marks: NodeMarks,
     pub(super) plan: MachinePlan,
@@ -124,7 +122,7 @@ impl JoinContext {
     /// The node of its name, if that is on this very machine.
     pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
         let node = self.kube.node(&new_node.who.name).await?;
-        Ok(node.filter(|node| is_on(node, &new_node.id)))
+        Ok(node.filter(|node| is_on(node, &new_node.inspection.id)))
     }
 
     /// This very machine is a node that is ready.
