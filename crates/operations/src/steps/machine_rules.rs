@@ -186,10 +186,22 @@ pub(crate) fn apply(
     }
 }
 
-/// kubeadm refuses cgroup v1 by itself, whatever the kubelet accepts. `ignored`: the text of `kubeadm_ignore_preflight_errors`.
-pub(crate) fn skips_system_verification(ignored: &str) -> bool {
-    let mut names = ignored.split(|c: char| !c.is_ascii_alphanumeric());
-    names.any(|name| name == "all" || name.eq_ignore_ascii_case("SystemVerification"))
+/// Whether kubeadm passes over its preflight check `check`. `ignored`: the text of `kubeadm_ignore_preflight_errors`.
+pub(crate) fn ignores_check(ignored: &str, check: &str) -> bool {
+    let mut names = ignored.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+    names.any(|name| name.eq_ignore_ascii_case("all") || name.eq_ignore_ascii_case(check))
+}
+
+/// Whether a node starts with cgroup v1. `settings`: the kubelet's, as YAML, JSON or flags.
+/// `ignored`: as for [`ignores_check`], where kubeadm checks the machine; it refuses cgroup v1 whatever the kubelet accepts.
+pub(crate) fn allows_cgroup_v1(settings: &str, ignored: Option<&str>) -> bool {
+    let is_setting = |line: &str| {
+        let line = line.split('#').next().unwrap_or_default();
+        let line = line.replace([' ', '"'], "");
+        line.contains("failCgroupV1:false") || line.contains("--fail-cgroupv1=false")
+    };
+    settings.lines().any(is_setting)
+        && ignored.is_none_or(|ignored| ignores_check(ignored, "SystemVerification"))
 }
 
 /// A note for a `KubeProxyConfiguration` with the mode ipvs. <https://kep.k8s.io/5495>
@@ -202,6 +214,25 @@ pub(crate) fn warn_of_ipvs(proxy: &Json) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cgroup_v1_needs_the_kubelet_and_kubeadm_to_accept_it() {
+        let yaml = "kind: KubeletConfiguration\nfailCgroupV1: false\n";
+        for (settings, ignored, is_allowed) in [
+            (yaml, Some("['Swap', 'SystemVerification']"), true),
+            (yaml, Some("['Firewalld', 'FileAvailable--all']"), false),
+            ("# failCgroupV1: false\n", Some("['all']"), false),
+            (r#"{"failCgroupV1":false}"#, Some("all"), true),
+            ("KUBELET_ARGS=--fail-cgroupv1=false", None, true),
+            ("failCgroupV1: true", None, false),
+        ] {
+            assert_eq!(
+                allows_cgroup_v1(settings, ignored),
+                is_allowed,
+                "{settings}"
+            );
+        }
+    }
 
     /// How many notes, or how many problems, for 1.34 to 1.38.
     fn counts(change: fn(&mut KubeletMachine)) -> [Result<usize, usize>; 5] {

@@ -73,7 +73,7 @@ pub(super) async fn check(
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
                 let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");
-                kubeadm_allows_cgroup_v1(shared, &ignored.unwrap_or_default())
+                machine_rules::allows_cgroup_v1(shared, Some(&ignored.unwrap_or_default()))
             }
             // It writes the setting only during the upgrade to 1.35.
             NodeProvisioner::Kubespray(_) => (site.variable)(host, "kubelet_fail_cgroup_v1")
@@ -163,31 +163,9 @@ fn next_flags(
     all.filter(stays).map(|(_, flag)| flag.to_owned()).collect()
 }
 
-/// By the cluster's settings for kubelets, and the preflight errors that are ignored.
-fn kubeadm_allows_cgroup_v1(shared: &str, ignored: &str) -> bool {
-    shared
-        .lines()
-        .any(|line| line.trim_end() == "failCgroupV1: false")
-        && machine_rules::skips_system_verification(ignored)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn kubeadm_needs_more_than_the_file_of_a_node() {
-        let shared = "kind: KubeletConfiguration\nfailCgroupV1: false\n";
-        assert!(kubeadm_allows_cgroup_v1(
-            shared,
-            "['Swap', 'SystemVerification']"
-        ));
-        assert!(!kubeadm_allows_cgroup_v1(shared, "['Firewalld']"));
-        assert!(!kubeadm_allows_cgroup_v1(
-            "# failCgroupV1: false\n",
-            "['all']"
-        ));
-    }
 
     #[test]
     fn only_kubeadm_1_35_takes_its_flag_away() {

@@ -4,6 +4,7 @@ use super::create_context::{CreateContext, PlannedNode};
 use crate::engine::StepFailure;
 use crate::facts::spec::ApiEndpoint;
 use crate::steps::closed_ports::{self, ClosedPort, ETCD_PORTS, KUBELET_PORT, can_connect};
+use crate::steps::machine_rules;
 use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::kube::PORT;
 
@@ -21,10 +22,8 @@ const LIST_LISTENERS: &str = r#"cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | a
 /// kubeadm finds that too, but only after the packages are installed.
 async fn refuse_used_ports(node: &PlannedNode) -> Result<(), StepFailure> {
     let text = node.remote.script(LIST_LISTENERS).await?;
-    let is_ignored = |port: u16| {
-        let mut names = node.registration.ignored_errors.iter();
-        names.any(|name| name == "all" || name.eq_ignore_ascii_case(&format!("Port-{port}")))
-    };
+    let ignored = node.registration.ignored_errors.join(",");
+    let is_ignored = |port: u16| machine_rules::ignores_check(&ignored, &format!("Port-{port}"));
     let is_used =
         |port: &u16| text.lines().any(|line| line == format!("{port:04X}")) && !is_ignored(*port);
     list_ports(node)

@@ -185,11 +185,10 @@ pub(super) async fn check_rules(
     inspections: &BTreeMap<String, NewMachineInspection>,
 ) -> Result<Vec<String>, StepFailure> {
     let runtimes = preparation.check_sources().await?;
+    let settings = creation.documents.kubelet.to_string();
     let machines = creation.nodes.iter().filter_map(|node| {
-        let allows_cgroup_v1 = creation.documents.kubelet["failCgroupV1"] == false
-            && machine_rules::skips_system_verification(
-                &node.registration.ignored_errors.join(","),
-            );
+        let ignored = node.registration.ignored_errors.join(",");
+        let allows_cgroup_v1 = machine_rules::allows_cgroup_v1(&settings, Some(&ignored));
         let versions = (creation.version, runtimes.get(node.host()).copied());
         Some(
             inspections

@@ -60,23 +60,14 @@ impl JoinContext {
 
     /// The new kubelet gets the template's settings.
     fn allows_cgroup_v1(&self, new_node: &NewNode) -> bool {
-        let is_setting = |line: &str| {
-            let line = line
-                .split('#')
-                .next()
-                .unwrap_or_default()
-                .replace([' ', '"'], "");
-            line.contains("failCgroupV1:false") || line.contains("--fail-cgroupv1=false")
-        };
         let mut files = self.peer.files.values();
         let ignored = (self.cx.site.variable)(&new_node.host, "kubeadm_ignore_preflight_errors");
         // A control-plane node joins without kubeadm's checks.
         let is_checked = self.provisioner == NodeProvisioner::Kubeadm && !self.plane;
+        let ignored = is_checked.then(|| ignored.unwrap_or_default());
         files.any(|file| {
-            String::from_utf8_lossy(file.bytes.expose())
-                .lines()
-                .any(is_setting)
-        }) && (!is_checked
-            || machine_rules::skips_system_verification(&ignored.unwrap_or_default()))
+            let settings = String::from_utf8_lossy(file.bytes.expose());
+            machine_rules::allows_cgroup_v1(&settings, ignored.as_deref())
+        })
     }
 }
