@@ -27,6 +27,8 @@ pub(crate) struct KubeletMachine {
     pub(crate) refuses_cgroups: bool,
     /// Its kubeadm would leave a minor version out.
     pub(crate) skips_kubeadm: bool,
+    /// dnf wouldn't install the new packages.
+    pub(crate) has_version_lock: bool,
     pub(crate) has_selinux: bool,
     pub(crate) has_containerd_format_1: bool,
     pub(crate) has_removed_containerd_settings: bool,
@@ -48,7 +50,7 @@ struct MachineRule {
     /// Minor versions of Kubernetes for which it counts.
     minors: std::ops::RangeInclusive<u32>,
     applies: fn(&KubeletMachine) -> bool,
-    /// The kubelet wouldn't start; else it is a note in the plan.
+    /// The kubelet can't be installed or wouldn't start; else it is a note in the plan.
     refuses: bool,
     /// The problem, and what to do.
     text: &'static str,
@@ -56,7 +58,14 @@ struct MachineRule {
 
 const LATER: u32 = u32::MAX;
 
-const RULES: [MachineRule; 10] = [
+const RULES: [MachineRule; 11] = [
+    // apt's holds are lifted and set again. A lock names its version, so dnf would later go back to that.
+    MachineRule {
+        minors: 0..=LATER,
+        applies: |machine| machine.has_version_lock,
+        refuses: true,
+        text: "dnf's versionlock keeps Kubernetes at its version; run there: dnf versionlock delete kubeadm kubelet kubectl; to keep them out of other updates, write exclude=kubeadm kubelet kubectl into their file in /etc/yum.repos.d",
+    },
     // https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm
     MachineRule {
         minors: 0..=LATER,
@@ -180,7 +189,7 @@ pub(crate) fn apply(
         Ok(notes)
     } else {
         Err(StepFailure {
-            message: format!("the v{to} kubelet would fail to start on some nodes"),
+            message: format!("some nodes can't run the v{to} kubelet yet"),
             hints: problems,
         })
     }

@@ -64,12 +64,6 @@ pub(super) async fn check(
         }
         let found = read_findings(&remote, &machine).await?;
         let has = |finding: &str| found.lines().any(|line| line == finding);
-        // apt's holds are lifted and set again. A lock names its version, so dnf would later go back to that.
-        if has("version-lock") && target.provisioner == NodeProvisioner::Kubeadm {
-            return Err(StepFailure::new(format!("{host}: dnf's versionlock keeps Kubernetes at its version"))
-                .hint("on each node that has it: dnf versionlock delete kubeadm kubelet kubectl")
-                .hint("to keep them out of other updates, write exclude=kubeadm kubelet kubectl into their file in /etc/yum.repos.d"));
-        }
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
                 let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");
@@ -97,6 +91,7 @@ pub(super) async fn check(
                 && kubeadm
                     .zip(route.first())
                     .is_some_and(|(own, first)| own.minor < first.minor.saturating_sub(1)),
+            has_version_lock: has("version-lock") && target.provisioner == NodeProvisioner::Kubeadm,
             has_selinux: has("selinux"),
             has_containerd_format_1: has("containerd-format-1"),
             has_removed_containerd_settings: has("containerd-removed"),
