@@ -45,8 +45,9 @@ const UNSUPPORTED: [(&str, &str, &str); 6] = [
 ];
 
 fn is_off(value: &Json) -> bool {
-    let text = value.to_string().trim_matches('"').to_lowercase();
-    ["", "null", "false", "no", "0", "[]", "{}"].contains(&text.as_str())
+    let text = value.to_string();
+    let text = text.trim_matches('"');
+    ["", "null", "[]", "{}"].contains(&text) || host::parse_boolean(text) == Some(false)
 }
 
 fn is_supported(value: &Json, supported: &str) -> bool {

@@ -34,7 +34,7 @@ pub(crate) fn for_packages(
 /// As [`for_packages`].
 pub(crate) fn for_runtime(site: &ClusterSite, host: &str) -> Result<ProxyEnvironment, StepFailure> {
     let is_short = (site.variable)(host, "no_proxy_exclude_workers")
-        .is_some_and(|value| ["true", "yes"].contains(&value.to_lowercase().as_str()));
+        .is_some_and(|value| host::parse_boolean(&value) == Some(true));
     read_environment(site, host, !is_short)
 }
 

@@ -196,11 +196,9 @@ impl ClusterVariables<'_> {
             return Ok(None);
         };
         // An INI inventory and -e have only strings.
-        match found.to_string().trim_matches('"').to_lowercase().as_str() {
-            "true" | "yes" => Ok(Some(true)),
-            "false" | "no" => Ok(Some(false)),
-            _ => Err(wrong_value(name, &found, "true or false")),
-        }
+        host::parse_boolean(found.to_string().trim_matches('"'))
+            .map(Some)
+            .ok_or_else(|| wrong_value(name, &found, "true or false"))
     }
 
     fn read_endpoint(&self) -> Result<ApiEndpoint, StepFailure> {

@@ -72,7 +72,7 @@ pub(super) async fn check(
             // It writes the setting only during the upgrade to 1.35.
             NodeProvisioner::Kubespray(_) => (site.variable)(host, "kubelet_fail_cgroup_v1")
                 .map_or(has("cgroup-v1-allowed"), |value| {
-                    value.eq_ignore_ascii_case("false")
+                    host::parse_boolean(&value) == Some(false)
                 }),
             _ => has("cgroup-v1-allowed"),
         };

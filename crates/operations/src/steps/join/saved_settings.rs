@@ -32,19 +32,16 @@ impl SavedSettings {
         old: &ReplacedNode,
         template: &TemplateNode,
     ) -> Result<Self, StepFailure> {
-        match (site.variable)(&old.node, KEEP)
-            .unwrap_or_default()
-            .to_lowercase()
-            .as_str()
-        {
-            "false" | "no" => return Ok(Self::default()),
-            "" | "true" | "yes" => {}
-            other => {
+        let keep = (site.variable)(&old.node, KEEP).unwrap_or_default();
+        match host::parse_boolean(&keep) {
+            Some(false) => return Ok(Self::default()),
+            None if !keep.is_empty() => {
                 return Err(StepFailure::new(format!(
-                    "{}: {KEEP} is '{other}'; expected true or false",
+                    "{}: {KEEP} is '{keep}'; expected true or false",
                     old.node
                 )));
             }
+            _ => {}
         }
         Ok(Self::read_newest(site, old, template)
             .await
