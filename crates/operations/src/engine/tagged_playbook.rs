@@ -279,7 +279,8 @@ struct FailureWatch {
 }
 
 impl FailureWatch {
-    fn failure(&self, host: &str, what: &str) -> StepFailure {
+    /// Names those hosts of `limit` that have failed.
+    fn failure(&self, limit: &str, what: &str) -> StepFailure {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let each = Vec::from_iter(
             failed
@@ -287,14 +288,11 @@ impl FailureWatch {
                 .map(|(_, task, why)| format!("'{task}': {why}"))
                 .collect::<BTreeSet<_>>(),
         );
-        // Of several hosts, only those are named that have failed.
-        let hosts = Vec::from_iter(BTreeSet::from_iter(
-            failed.iter().map(|(host, ..)| host.as_str()),
-        ));
-        let host = if host.contains(',') && !hosts.is_empty() {
-            &hosts.join(", ")
-        } else {
-            host
+        let has_failed = |name: &&str| failed.iter().any(|(host, ..)| host == name);
+        // A task may also fail on a host outside of the limit, such as localhost.
+        let host = match Vec::from_iter(limit.split(',').filter(has_failed)).as_slice() {
+            [] => limit.to_owned(),
+            hosts => hosts.join(", "),
         };
         StepFailure::new(match each.as_slice() {
             [] => format!("{host}: {what} failed"),
