@@ -4,6 +4,9 @@ use crate::engine::StepFailure;
 use kopsrun_cluster::RemoteHost;
 use std::collections::BTreeMap;
 
+/// Has the hash of the settings with which kopsrun has installed the packages of a machine. It outlives a creation.
+pub(crate) const PREPARED: &str = "/var/lib/kopsrun/prepared";
+
 /// Kubernetes knows the machines of its nodes by it.
 pub(crate) async fn read_machine_id(remote: &RemoteHost) -> Result<String, StepFailure> {
     let id = remote.command(&["cat", "/etc/machine-id"]).await?;

@@ -5,6 +5,7 @@ use super::documents::DocumentKind;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::WITHOUT_PROXY;
 use crate::engine::{StepFailure, groups};
+use crate::facts::host::PREPARED;
 use crate::facts::settings;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use serde_json::{Value as Json, json};
@@ -63,7 +64,7 @@ async fn ask(
 ) -> Result<String, String> {
     let mut input = format!(
         "set -e; d=$(mktemp -d); trap 'rm -rf \"$d\"' EXIT; cd \"$d\"; mkdir patches; version=$(kubeadm version -o short)\n\
-         [ ! -e /var/lib/kopsrun/prepared ] || {WITHOUT_PROXY}\n\
+         [ ! -e {PREPARED} ] || {WITHOUT_PROXY}\n\
          printf %s {} | sed \"s/KUBEADM_VERSION/$version/\" >config\n",
         quote(documents)
     );

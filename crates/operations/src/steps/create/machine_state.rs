@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 
 /// Has the mark, and a file for each stage that is done. Only root can enter it.
 pub(super) const DIR: &str = "/var/lib/kopsrun/create";
-/// Has the hash of the settings with which the machine was prepared. It outlives the mark.
-pub(super) const PREPARED: &str = "/var/lib/kopsrun/prepared";
 const FUNCTIONS: &str = include_str!("../../../../../roles/kubeadm_cluster/files/functions.sh");
 
 const READ: &str = r#"echo "id $(cat /etc/machine-id)"
@@ -88,5 +86,17 @@ impl CreationState {
 
     pub(super) fn is_verified(&self) -> bool {
         self.has_joined() && self.stage("verified").is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FUNCTIONS;
+    use crate::engine::tagged_playbook::WITHOUT_PROXY;
+
+    /// The file is no template, so it has a copy.
+    #[test]
+    fn the_functions_unset_every_variable_of_a_proxy() {
+        assert!(FUNCTIONS.contains(WITHOUT_PROXY));
     }
 }

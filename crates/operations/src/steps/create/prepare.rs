@@ -3,13 +3,13 @@
 use super::STEP_FILE;
 use super::create_context::{CreateContext, finish_all};
 use super::local_balancer;
-use super::machine_state::{CreationMark, CreationState, PREPARED};
+use super::machine_state::{CreationMark, CreationState};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
-use crate::facts::host::has_path;
+use crate::facts::host::{PREPARED, has_path};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::{api_route, node, package_manager, proxy};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion, HostBundle};
