@@ -25,6 +25,15 @@ pub struct RemoteHostError {
     pub hints: Vec<String>,
 }
 
+impl RemoteHostError {
+    /// What a failed script or command has said. The whole message where something else has failed.
+    #[must_use]
+    pub fn program_output(&self) -> &str {
+        let parts = self.message.split_once("non-zero return code: ");
+        parts.map_or(&self.message, |parts| parts.1)
+    }
+}
+
 impl From<LinkError> for RemoteHostError {
     fn from(error: LinkError) -> Self {
         Self {

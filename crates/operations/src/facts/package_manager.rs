@@ -175,7 +175,7 @@ async fn ask(
 ) -> Result<String, StepFailure> {
     let environment = proxy::for_packages(site, &remote.name)?;
     remote.script_with(&environment, script).await.map_err(|why| {
-        let said = why.message.split_once("return code: ").map_or(&*why.message, |parts| parts.1);
+        let said = why.program_output();
         let line = said.lines().find(|line| line.contains("Failed to fetch") || line.contains("Curl error"));
         let line = line.or(said.lines().next_back()).unwrap_or_default().trim_start_matches("E: ").trim();
         let hint = if environment.is_empty() {

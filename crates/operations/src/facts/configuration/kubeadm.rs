@@ -80,10 +80,9 @@ async fn ask(
             outcome.data.get("stdout").unwrap_or(&Json::Null),
         )),
         Err(error) => {
-            let mut lines = error.message.lines();
+            let mut lines = error.program_output().lines();
             let why = lines.rfind(|line| !line.starts_with("To see the stack"));
             let why = why.unwrap_or_default();
-            let why = why.split_once("return code: ").map_or(why, |parts| parts.1);
             Err(why.trim_start_matches("error: ").to_owned())
         }
     }
