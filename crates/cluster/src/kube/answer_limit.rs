@@ -3,8 +3,8 @@
 use http::Response;
 use http_body_util::Limited;
 
-/// The limit in bytes. The list of all pods is the longest response, and this holds about 50,000 pods.
-const LONGEST: usize = 512 << 20;
+/// The limit in bytes, also for all pages of a list that is kept.
+pub(super) const LONGEST: usize = 512 << 20;
 
 pub(super) fn limit_body<B>(answer: Response<B>) -> Response<Limited<B>> {
     answer.map(|body| Limited::new(body, LONGEST))

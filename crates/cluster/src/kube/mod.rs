@@ -9,6 +9,7 @@ mod error;
 mod event_recorder;
 mod kubeconfig;
 mod lease;
+mod list;
 mod node;
 mod node_annotation;
 mod optimistic_write;
@@ -38,8 +39,6 @@ use crate::host_access::HostAccess;
 use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::Path;
 use std::sync::Arc;
@@ -202,12 +201,7 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn objects(&self, path: &str) -> Result<Option<Vec<Value>>, KubeError> {
-        #[derive(Deserialize)]
-        struct ObjectList {
-            items: Vec<Value>,
-        }
-        let list: Option<ObjectList> = self.read(path).await?;
-        Ok(list.map(|list| list.items))
+        none_if_missing(self.list(&describe_read(path), path).await)
     }
 
     /// Returns one object as JSON, or `None` if it doesn't exist.
@@ -215,21 +209,13 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn object(&self, path: &str) -> Result<Option<Value>, KubeError> {
-        self.read(path).await
-    }
-
-    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, KubeError> {
-        let what = format!("read the {}", path.rsplit('/').next().unwrap_or_default());
+        let what = describe_read(path);
         let read = self.call(&what, || async {
             let request = http::Request::get(path).body(Vec::new());
             let request = request.map_err(kube::Error::HttpError)?;
-            self.client.request::<T>(request).await
+            self.client.request(request).await
         });
-        match read.await {
-            Ok(read) => Ok(Some(read)),
-            Err(error) if error.code() == 404 => Ok(None),
-            Err(error) => Err(error),
-        }
+        none_if_missing(read.await)
     }
 
     /// Sends a request, and repeats it through the other hosts while no API server answers. The request must be safe to repeat.
@@ -273,12 +259,20 @@ fn made_once<T>(made: Result<T, KubeError>) -> Result<(), KubeError> {
     }
 }
 
+fn describe_read(path: &str) -> String {
+    format!("read the {}", path.rsplit('/').next().unwrap_or_default())
+}
+
+fn none_if_missing<T>(read: Result<T, KubeError>) -> Result<Option<T>, KubeError> {
+    match read {
+        Err(error) if error.code() == 404 => Ok(None),
+        read => read.map(Some),
+    }
+}
+
 /// Treats "not found" as success.
 fn ignore_missing<T>(deleted: Result<T, KubeError>) -> Result<(), KubeError> {
-    match deleted {
-        Err(error) if error.code() != 404 => Err(error),
-        _ => Ok(()),
-    }
+    none_if_missing(deleted).map(drop)
 }
 
 /// Returns the admin credentials of the first host that has them.

@@ -1,5 +1,6 @@
 //! Reads nodes, cordons them, and changes their labels and taints.
 
+use super::answer_limit::LONGEST;
 use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
@@ -51,12 +52,24 @@ impl fmt::Display for NodeCordon {
 }
 
 impl KubeClient {
+    /// Without most of their size: the list of images, and the managed fields of a node that isn't cordoned.
+    ///
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn nodes(&self) -> Result<Vec<Node>, KubeError> {
-        let api: Api<Node> = Api::all(self.client.clone());
-        let all = ListParams::default();
-        Ok(self.call("list the nodes", || api.list(&all)).await?.items)
+        let mut all = Vec::new();
+        let keep = |mut node: Node| {
+            if cordoned_by(&node).is_none() {
+                node.metadata.managed_fields = None;
+            }
+            if let Some(status) = &mut node.status {
+                status.images = None;
+            }
+            all.push(node);
+        };
+        self.visit_list("list the nodes", "/api/v1/nodes", LONGEST, keep)
+            .await?;
+        Ok(all)
     }
 
     /// The names of the nodes that have these labels, in `kubectl --selector`'s words.
@@ -166,14 +179,9 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
-        let api: Api<VolumeAttachment> = Api::all(self.client.clone());
-        let all = ListParams::default();
-        let list = self.call("list the attached volumes", || api.list(&all));
-        let here = list
-            .await?
-            .items
-            .into_iter()
-            .filter(|a| a.spec.node_name == node);
+        let path = "/apis/storage.k8s.io/v1/volumeattachments";
+        let all: Vec<VolumeAttachment> = self.list("list the attached volumes", path).await?;
+        let here = all.into_iter().filter(|a| a.spec.node_name == node);
         Ok(here
             .map(|a| {
                 let volume = a.spec.source.persistent_volume_name;

@@ -1,5 +1,6 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
+use super::list::LONGEST_STREAM;
 use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
@@ -56,12 +57,19 @@ impl DisruptionBudget {
 }
 
 impl KubeClient {
-    /// All pods of the cluster.
+    /// Gives `visit` each pod of a namespace, or of all. Only a page of them is in memory at a time.
     ///
     /// # Errors
-    /// No API server answers, or it refuses the request.
-    pub async fn pods(&self) -> Result<Vec<Pod>, KubeError> {
-        self.list_pods(&ListParams::default()).await
+    /// No API server answers, or it refuses the request. `visit` may have seen some of the pods then.
+    pub async fn for_each_pod(
+        &self,
+        namespace: Option<&str>,
+        visit: impl FnMut(Pod),
+    ) -> Result<(), KubeError> {
+        let scope = namespace.map(|name| format!("namespaces/{name}/"));
+        let path = format!("/api/v1/{}pods", scope.unwrap_or_default());
+        self.visit_list("list pods", &path, LONGEST_STREAM, visit)
+            .await
     }
 
     /// The pods of a node, in all namespaces, that `selector` chooses.
@@ -71,16 +79,6 @@ impl KubeClient {
     pub async fn pods_on(&self, node: &str, selector: &str) -> Result<Vec<Pod>, KubeError> {
         let here = ListParams::default().fields(&format!("spec.nodeName={node}"));
         self.list_pods(&here.labels(selector)).await
-    }
-
-    /// The pods of one namespace.
-    ///
-    /// # Errors
-    /// No API server answers, or it refuses the request.
-    pub async fn pods_in(&self, namespace: &str) -> Result<Vec<Pod>, KubeError> {
-        let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
-        let all = ListParams::default();
-        Ok(self.call("list pods", || api.list(&all)).await?.items)
     }
 
     /// Sends a pod through admission and stores nothing, as `kubectl create --dry-run=server` does.

@@ -50,22 +50,33 @@ impl ClaimedVolumes {
         Self(all)
     }
 
-    /// Where the volumes of this pod can be mounted.
-    pub(crate) fn list_affinities(&self, pod: &Pod) -> Vec<&NodeSelector> {
+    /// With those that were released: they still name their old claim.
+    fn list_volumes(&self, pod: &Pod) -> Vec<&PersistentVolume> {
         let of_claim = |claim: String| {
             let from_there = &self.0[self.0.partition_point(|(name, _)| *name < claim)..];
             from_there
                 .iter()
                 .take_while(move |(name, _)| *name == claim)
         };
-        let volumes = list_claims(pod)
-            .flat_map(of_claim)
-            .map(|(_, volume)| volume);
-        // A volume that was released still names its old claim.
+        let volumes = list_claims(pod).flat_map(of_claim);
+        volumes.map(|(_, volume)| volume).collect()
+    }
+
+    /// Where the volumes of this pod can be mounted.
+    pub(crate) fn list_affinities(&self, pod: &Pod) -> Vec<&NodeSelector> {
+        let volumes = self.list_volumes(pod).into_iter();
         volumes
             .filter(|one| !is_released(one))
             .filter_map(node_affinity)
             .collect()
+    }
+
+    /// Whether the pod makes a difference to [`Self::list_unpinned`].
+    pub(crate) fn has_unpinned(&self, pod: &Pod) -> bool {
+        let is_unpinned = |volume: &PersistentVolume| {
+            node_affinity(volume).is_none() && local_path(volume).is_some()
+        };
+        list_data_paths(pod).next().is_some() || self.list_volumes(pod).into_iter().any(is_unpinned)
     }
 
     /// `evicted`: the pods that leave the node. The hostPath volumes of those that stay belong to the node, as a DaemonSet does.

@@ -3,7 +3,9 @@
 use crate::engine::StepFailure;
 use crate::facts::node;
 use futures::future::try_join_all;
-use kopsrun_cluster::kube::{KubeClient, Node, Pod, controller, is_ready, node_of, pod_is_ready};
+use kopsrun_cluster::kube::{
+    KubeClient, KubeError, Node, Pod, controller, is_ready, node_of, pod_is_ready,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,48 +60,62 @@ impl WorkloadSet {
         let namespaces = only.map_or(BTreeSet::from([None]), |names| {
             names.iter().map(|name| namespace_of(name)).collect()
         });
-        let each = namespaces.into_iter().map(|one| read_namespace(kube, one));
-        let (mut pods, mut desired) = (Vec::new(), BTreeMap::new());
-        for (its_pods, its_owners) in try_join_all(each).await? {
-            pods.extend(its_pods);
-            desired.extend(its_owners);
-        }
-        Ok(Self::count_pods(&pods, &desired, nodes))
+        let ready_nodes = list_ready_nodes(nodes);
+        let each =
+            (namespaces.into_iter()).map(|one| Self::read_namespace(kube, one, &ready_nodes));
+        let sets = try_join_all(Vec::from_iter(each)).await?;
+        Ok(Self(sets.into_iter().flat_map(|set| set.0).collect()))
     }
 
-    /// A workload that `desired` lacks, such as an operator's, should have the pods that it has.
+    async fn read_namespace(
+        kube: &KubeClient,
+        namespace: Option<&str>,
+        ready_nodes: &BTreeSet<&str>,
+    ) -> Result<Self, KubeError> {
+        let mut set = Self::default();
+        let pods = kube.for_each_pod(namespace, |pod| set.count_pod(&pod, ready_nodes));
+        let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
+        set.set_desired(desired);
+        Ok(set)
+    }
+
+    #[cfg(test)]
     pub(crate) fn count_pods(
         pods: &[Pod],
         desired: &BTreeMap<String, u64>,
         nodes: &[Node],
     ) -> Self {
-        let mut all = BTreeMap::<String, ReplicaCount>::new();
-        let ready_nodes =
-            BTreeSet::from_iter(nodes.iter().filter(|one| is_ready(one)).map(node::name));
-        for pod in pods
-            .iter()
-            .filter(|pod| !has_finished(pod) && !is_terminating(pod))
-        {
-            let Some(name) = workload_name(pod) else {
-                continue;
-            };
-            let count = all.entry(name).or_default();
-            count.desired += 1;
-            // The pods of a dead node may say Ready for minutes.
-            let dead_node = node_of(pod).filter(|name| !ready_nodes.contains(name));
-            match dead_node {
-                Some(name) => {
-                    count.on_dead_nodes += 1;
-                    count.reason = Some(format!("the node {name} is not Ready"));
-                }
-                None if pod_is_ready(pod) => count.ready += 1,
-                None => count.reason = Some(describe_unready_pod(pod)),
+        let (mut set, ready_nodes) = (Self::default(), list_ready_nodes(nodes));
+        for pod in pods {
+            set.count_pod(pod, &ready_nodes);
+        }
+        set.set_desired(desired.clone());
+        set
+    }
+
+    fn count_pod(&mut self, pod: &Pod, ready_nodes: &BTreeSet<&str>) {
+        let is_counted = !has_finished(pod) && !is_terminating(pod);
+        let Some(name) = workload_name(pod).filter(|_| is_counted) else {
+            return;
+        };
+        let count = self.0.entry(name).or_default();
+        count.desired += 1;
+        // The pods of a dead node may say Ready for minutes.
+        match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
+            Some(name) => {
+                count.on_dead_nodes += 1;
+                count.reason = Some(format!("the node {name} is not Ready"));
             }
+            None if pod_is_ready(pod) => count.ready += 1,
+            None => count.reason = Some(describe_unready_pod(pod)),
         }
+    }
+
+    /// After the pods. A workload that `desired` lacks, such as an operator's, should have the pods that it has.
+    fn set_desired(&mut self, desired: impl IntoIterator<Item = (String, u64)>) {
         for (name, desired) in desired {
-            all.entry(name.clone()).or_default().desired = *desired;
+            self.0.entry(name).or_default().desired = desired;
         }
-        Self(all)
     }
 
     /// A sentence for each workload that has lost Ready pods since `before`. One that was scaled down or deleted has lost none.
@@ -135,10 +151,16 @@ impl WorkloadSet {
     }
 }
 
-async fn read_namespace(
+fn list_ready_nodes(nodes: &[Node]) -> BTreeSet<&str> {
+    let ready = nodes.iter().filter(|one| is_ready(one));
+    ready.map(node::name).collect()
+}
+
+/// How many pods each workload should have.
+async fn read_desired(
     kube: &KubeClient,
     namespace: Option<&str>,
-) -> Result<(Vec<Pod>, Vec<(String, u64)>), StepFailure> {
+) -> Result<Vec<(String, u64)>, KubeError> {
     let scope = namespace.map(|name| format!("namespaces/{name}/"));
     let scope = scope.as_deref().unwrap_or_default();
     let owners = OWNERS.map(|(kind, resource, field)| async move {
@@ -162,16 +184,9 @@ async fn read_namespace(
                 },
             ))
         });
-        Ok(Vec::from_iter(each))
+        Ok::<_, KubeError>(Vec::from_iter(each))
     });
-    let pods = async {
-        match namespace {
-            Some(name) => kube.pods_in(name).await,
-            None => kube.pods().await,
-        }
-    };
-    let (pods, owners) = tokio::try_join!(pods, try_join_all(owners))?;
-    Ok((pods, owners.concat()))
+    Ok(try_join_all(owners).await?.concat())
 }
 
 /// The pods that Jobs, CronJobs, and workloads that are scaled to zero have had or will have. Each has the name of its owner: `cronjobs/report`.

@@ -31,39 +31,112 @@ pub(crate) struct StrandedPod {
     pub(crate) description: String,
 }
 
+/// Number, protocol and address.
+type HostPort = (i32, Option<String>, Option<String>);
+
 struct CandidateNode<'a> {
     node: &'a Node,
     free: ResourceAmount,
-    pods: Vec<&'a Pod>,
+    host_ports: Vec<HostPort>,
 }
 
-/// The nodes of a cluster, with what runs on them.
+/// What of a pod decides where others may run. The pods of a Deployment all have the same.
+struct PodProfile {
+    namespace: Option<String>,
+    labels: BTreeMap<String, String>,
+    is_terminating: bool,
+    anti_affinities: Vec<(PodAffinityTerm, Selector)>,
+}
+
+impl PodProfile {
+    fn new(pod: &Pod) -> Self {
+        let with_selector = |term: &PodAffinityTerm| {
+            Some((term.clone(), parse_selector(term.label_selector.as_ref())?))
+        };
+        Self {
+            namespace: pod.metadata.namespace.clone(),
+            labels: pod.labels().clone(),
+            is_terminating: is_terminating(pod),
+            anti_affinities: list_anti_affinities(pod)
+                .filter_map(with_selector)
+                .collect(),
+        }
+    }
+
+    /// The same for pods with the same profile.
+    fn key_of(pod: &Pod) -> String {
+        let terms = Vec::from_iter(list_anti_affinities(pod));
+        let namespace = &pod.metadata.namespace;
+        serde_json::json!([namespace, pod.labels(), is_terminating(pod), terms]).to_string()
+    }
+
+    /// The topology keys under which this pod stays away from `other`.
+    fn list_keys_against<'p>(&'p self, other: &'p Self) -> impl Iterator<Item = &'p str> {
+        let terms = self.anti_affinities.iter().filter(move |(term, selector)| {
+            is_in_scope(term, self, other) && selector.matches(&other.labels)
+        });
+        terms.map(|(term, _)| term.topology_key.as_str())
+    }
+}
+
+/// A pod that has found another node.
+struct PlacedPod<'a> {
+    pod: &'a Pod,
+    profile: PodProfile,
+    node: &'a Node,
+}
+
+/// The nodes of a cluster, with what runs on them. It keeps sums and profiles, and no pods.
 pub(crate) struct PodPlacement<'a> {
     nodes: BTreeMap<&'a str, CandidateNode<'a>>,
+    /// By [`PodProfile::key_of`], with the node of each pod.
+    residents: BTreeMap<String, (PodProfile, Vec<&'a Node>)>,
     volumes: &'a ClaimedVolumes,
 }
 
 impl<'a> PodPlacement<'a> {
-    pub(crate) fn new(nodes: &'a [Node], pods: &'a [Pod], volumes: &'a ClaimedVolumes) -> Self {
+    /// The nodes are empty until [`Self::add_pod`].
+    pub(crate) fn new(
+        nodes: impl IntoIterator<Item = &'a Node>,
+        volumes: &'a ClaimedVolumes,
+    ) -> Self {
         let empty = |node| CandidateNode {
             node,
             free: allocatable(node),
-            pods: Vec::new(),
+            host_ports: Vec::new(),
         };
-        let mut nodes = BTreeMap::from_iter(nodes.iter().map(|one| (node::name(one), empty(one))));
-        for pod in pods.iter().filter(|pod| !has_finished(pod)) {
-            if let Some(own) = node_of(pod).and_then(|name| nodes.get_mut(name)) {
-                own.free.subtract(resource_requests(pod));
-                own.pods.push(pod);
-            }
+        Self {
+            nodes: (nodes.into_iter().map(|one| (node::name(one), empty(one)))).collect(),
+            residents: BTreeMap::new(),
+            volumes,
         }
-        Self { nodes, volumes }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_pods(nodes: &'a [Node], pods: &[Pod], volumes: &'a ClaimedVolumes) -> Self {
+        let mut placement = Self::new(nodes, volumes);
+        for pod in pods {
+            placement.add_pod(pod);
+        }
+        placement
+    }
+
+    pub(crate) fn add_pod(&mut self, pod: &Pod) {
+        let name = node_of(pod).filter(|_| !has_finished(pod));
+        let Some(own) = name.and_then(|name| self.nodes.get_mut(name)) else {
+            return;
+        };
+        own.free.subtract(resource_requests(pod));
+        own.host_ports.extend(list_host_ports(pod));
+        let alike = self.residents.entry(PodProfile::key_of(pod));
+        let (_, nodes) = alike.or_insert_with(|| (PodProfile::new(pod), Vec::new()));
+        nodes.push(own.node);
     }
 
     /// Places the largest first. A pod that isn't Ready now has nothing to lose. `returns`: the node `leaving` stays in the cluster.
     pub(crate) fn find_stranded(
         &self,
-        moving: &'a [Pod],
+        moving: &[Pod],
         leaving: &str,
         returns: bool,
     ) -> Vec<StrandedPod> {
@@ -73,22 +146,24 @@ impl<'a> PodPlacement<'a> {
         let mut moving = Vec::from_iter(moving.map(|pod| (pod, resource_requests(pod))));
         moving
             .sort_by(|(_, a), (_, b)| b.memory.total_cmp(&a.memory).then(b.cpu.total_cmp(&a.cpu)));
-        let (mut placed, mut stranded) = (Vec::<(&Pod, &Node)>::new(), Vec::new());
+        let (mut placed, mut stranded) = (Vec::<PlacedPod<'_>>::new(), Vec::new());
         for (pod, needs) in moving {
             let (Some(workload), Some(spec)) = (workload_name(pod), &pod.spec) else {
                 continue;
             };
-            let taken = self.list_taken_domains(pod, leaving, &placed);
+            let profile = PodProfile::new(pod);
+            let taken = self.list_taken_domains(&profile, leaving, &placed);
             let open = list_spreads(pod).map(|spread| {
-                let domains = self.list_open_domains(pod, spread, (leaving, returns), &placed);
+                let domains =
+                    self.list_open_domains((pod, &profile), spread, (leaving, returns), &placed);
                 (spread.topology_key.as_str(), domains)
             });
             let open = Vec::from_iter(open);
             let mut reasons = BTreeSet::new();
             let mut others = self.nodes.iter().filter(|(name, _)| **name != leaving);
             let found = others.find(|(name, candidate)| {
-                let arrived = placed.iter().filter(|(_, at)| node::name(at) == **name);
-                let arrived = Vec::from_iter(arrived.map(|(pod, _)| *pod));
+                let arrived = placed.iter().filter(|one| node::name(one.node) == **name);
+                let arrived = Vec::from_iter(arrived.map(|one| one.pod));
                 let is_taken =
                     |(key, value): &(&str, &str)| label_of(candidate.node, key) == Some(value);
                 let is_open = |(key, domains): &(&str, BTreeSet<&str>)| {
@@ -102,7 +177,8 @@ impl<'a> PodPlacement<'a> {
                 why.is_none()
             });
             if let Some((_, candidate)) = found {
-                placed.push((pod, candidate.node));
+                let node = candidate.node;
+                placed.push(PlacedPod { pod, profile, node });
                 continue;
             }
             let why = Vec::from_iter(reasons).join(", ");
@@ -140,51 +216,45 @@ impl<'a> PodPlacement<'a> {
         }
     }
 
-    /// All pods with their nodes, once the node `leaving` is empty.
-    fn list_residents(
-        &self,
-        leaving: &str,
-        placed: &[(&'a Pod, &'a Node)],
-    ) -> impl Iterator<Item = (&'a Pod, &'a Node)> {
-        let others = self.nodes.iter().filter(move |(name, _)| **name != leaving);
-        let running = others.flat_map(|(_, at)| at.pods.iter().map(|pod| (*pod, at.node)));
-        running.chain(placed.iter().copied())
+    /// The profiles of all pods, each with the nodes of its pods. These include the node that is being emptied.
+    fn list_residents<'p>(
+        &'p self,
+        placed: &'p [PlacedPod<'p>],
+    ) -> impl Iterator<Item = (&'p PodProfile, &'p [&'p Node])> {
+        let running = (self.residents.values()).map(|(profile, nodes)| (profile, nodes.as_slice()));
+        let arrived = (placed.iter()).map(|one| (&one.profile, std::slice::from_ref(&one.node)));
+        running.chain(arrived)
     }
 
     /// The labels of the nodes that anti-affinity rules out: the pod's own, and that of the pods that are there.
-    fn list_taken_domains(
-        &self,
-        pod: &'a Pod,
+    fn list_taken_domains<'p>(
+        &'p self,
+        own: &'p PodProfile,
         leaving: &str,
-        placed: &[(&'a Pod, &'a Node)],
-    ) -> BTreeSet<(&'a str, &'a str)> {
-        let own = Vec::from_iter(list_anti_affinities(pod));
+        placed: &'p [PlacedPod<'p>],
+    ) -> BTreeSet<(&'p str, &'p str)> {
         let mut taken = BTreeSet::new();
-        for (other, node) in self.list_residents(leaving, placed) {
-            let mut take = |(term, selector): &(&'a PodAffinityTerm, Selector), owner, target| {
-                if is_in_scope(term, owner, target) && has_labels(target, selector) {
-                    let key = term.topology_key.as_str();
-                    taken.extend(label_of(node, key).map(|value| (key, value)));
-                }
-            };
-            own.iter().for_each(|term| take(term, pod, other));
-            list_anti_affinities(other).for_each(|term| take(&term, other, pod));
+        for (other, nodes) in self.list_residents(placed) {
+            for key in (own.list_keys_against(other)).chain(other.list_keys_against(own)) {
+                let staying = nodes.iter().filter(|node| node::name(node) != leaving);
+                taken.extend(staying.filter_map(|node| Some((key, label_of(node, key)?))));
+            }
         }
         taken
     }
 
     /// The values of the topology key under which the pod keeps the skew
     /// (<https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>). By default a cordoned node still counts.
-    fn list_open_domains(
-        &self,
-        pod: &Pod,
+    fn list_open_domains<'p>(
+        &'p self,
+        (pod, profile): (&Pod, &PodProfile),
         spread: &TopologySpreadConstraint,
         (leaving, returns): (&str, bool),
-        placed: &[(&'a Pod, &'a Node)],
-    ) -> BTreeSet<&'a str> {
+        placed: &'p [PlacedPod<'p>],
+    ) -> BTreeSet<&'p str> {
         let honors_taints = spread.node_taints_policy.as_deref() == Some("Honor");
         let ignores_affinity = spread.node_affinity_policy.as_deref() == Some("Ignore");
-        let domain_of = |node: &'a Node| {
+        let domain_of = |node: &'p Node| {
             let spec = pod.spec.as_ref()?;
             let is_leaving = node::name(node) == leaving;
             let is_repelled = || {
@@ -200,22 +270,18 @@ impl<'a> PodPlacement<'a> {
         let domains = self.nodes.values().filter_map(|one| domain_of(one.node));
         let mut counts = BTreeMap::from_iter(domains.map(|domain| (domain, 0)));
         let selector = parse_selector(spread.label_selector.as_ref());
-        let is_peer = |other: &Pod| {
+        let is_peer = |other: &PodProfile| {
             let mut keys = spread.match_label_keys.iter().flatten();
-            other.metadata.namespace == pod.metadata.namespace
-                && !is_terminating(other)
-                && selector.as_ref().is_some_and(|one| has_labels(other, one))
+            other.namespace == profile.namespace
+                && !other.is_terminating
+                && (selector.as_ref()).is_some_and(|one| one.matches(&other.labels))
                 && keys.all(|key| {
-                    pod.labels()
-                        .get(key)
-                        .is_none_or(|own| other.labels().get(key) == Some(own))
+                    (profile.labels.get(key)).is_none_or(|own| other.labels.get(key) == Some(own))
                 })
         };
-        for (_, node) in self
-            .list_residents(leaving, placed)
-            .filter(|(other, _)| is_peer(other))
-        {
-            if let Some(domain) = domain_of(node) {
+        let peers = self.list_residents(placed).filter(|(one, _)| is_peer(one));
+        for node in peers.flat_map(|(_, nodes)| nodes) {
+            if let Some(domain) = domain_of(node).filter(|_| node::name(node) != leaving) {
                 *counts.entry(domain).or_default() += 1;
             }
         }
@@ -227,7 +293,7 @@ impl<'a> PodPlacement<'a> {
             .min()
             .filter(|_| has_enough)
             .unwrap_or(0);
-        counts.retain(|_, count| *count + i32::from(is_peer(pod)) - fewest <= spread.max_skew);
+        counts.retain(|_, count| *count + i32::from(is_peer(profile)) - fewest <= spread.max_skew);
         counts.into_keys().collect()
     }
 }
@@ -241,22 +307,18 @@ pub(crate) fn list_spreads(pod: &Pod) -> impl Iterator<Item = &TopologySpreadCon
     all.filter(|one| one.when_unsatisfiable == "DoNotSchedule")
 }
 
-fn list_anti_affinities(pod: &Pod) -> impl Iterator<Item = (&PodAffinityTerm, Selector)> {
+fn list_anti_affinities(pod: &Pod) -> impl Iterator<Item = &PodAffinityTerm> {
     let terms = pod.spec.iter().filter_map(|spec| {
         let own = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
         own.required_during_scheduling_ignored_during_execution
             .as_ref()
     });
-    (terms.flatten()).filter_map(|term| Some((term, parse_selector(term.label_selector.as_ref())?)))
+    terms.flatten()
 }
 
 /// None: it selects no pod.
 fn parse_selector(selector: Option<&LabelSelector>) -> Option<Selector> {
     Selector::try_from(selector?.clone()).ok()
-}
-
-fn has_labels(pod: &Pod, selector: &Selector) -> bool {
-    selector.matches(pod.labels())
 }
 
 /// By the pod's node selector and node affinity.
@@ -283,13 +345,9 @@ impl CandidateNode<'_> {
         for other in arrived {
             free.subtract(resource_requests(other));
         }
-        let is_in_use = |port| {
-            let mut ports = self
-                .pods
-                .iter()
-                .chain(arrived)
-                .flat_map(|other| list_host_ports(other));
-            ports.any(|other| other == port)
+        let is_in_use = |port: HostPort| {
+            let mut new = arrived.iter().flat_map(|other| list_host_ports(other));
+            self.host_ports.contains(&port) || new.any(|other| other == port)
         };
         if list_host_ports(pod).any(is_in_use) {
             return Some("host port in use");
@@ -298,23 +356,23 @@ impl CandidateNode<'_> {
     }
 }
 
-fn is_in_scope(term: &PodAffinityTerm, pod: &Pod, other: &Pod) -> bool {
-    let namespace = other.metadata.namespace.as_ref();
+fn is_in_scope(term: &PodAffinityTerm, owner: &PodProfile, other: &PodProfile) -> bool {
+    let namespace = other.namespace.as_ref();
     match term.namespaces.as_deref() {
         _ if term.namespace_selector == Some(LabelSelector::default()) => true,
-        None | Some([]) => namespace == pod.metadata.namespace.as_ref(),
+        None | Some([]) => namespace == owner.namespace.as_ref(),
         Some(listed) => namespace.is_some_and(|name| listed.contains(name)),
     }
 }
 
-fn list_host_ports(pod: &Pod) -> impl Iterator<Item = (i32, Option<&str>, Option<&str>)> {
+fn list_host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let ports = containers.flat_map(|one| one.ports.iter().flatten());
     ports.filter_map(|one| {
         Some((
             one.host_port.filter(|port| *port > 0)?,
-            one.protocol.as_deref(),
-            one.host_ip.as_deref(),
+            one.protocol.clone(),
+            one.host_ip.clone(),
         ))
     })
 }
@@ -349,7 +407,8 @@ mod tests {
         let staying = on_b.iter().map(|spec| make_pod("web", "b", spec.clone()));
         let all = Vec::from_iter(moving.iter().cloned().chain(staying));
         let volumes = ClaimedVolumes::new(vec![make_volume(json!({}), (HOSTNAME, "a"))]);
-        let stranded = PodPlacement::new(&nodes, &all, &volumes).find_stranded(&moving, "a", true);
+        let stranded =
+            PodPlacement::with_pods(&nodes, &all, &volumes).find_stranded(&moving, "a", true);
         String::from_iter(
             stranded
                 .iter()
@@ -399,6 +458,15 @@ mod tests {
             assert_eq!(strand(&two[..1], json!({}), &two[1..]), why);
             assert_eq!(strand(&two, json!({}), &[]), why);
         }
+    }
+
+    #[test]
+    fn the_pods_of_one_template_are_kept_once() {
+        let (nodes, volumes) = ([make_node("a", json!({}))], ClaimedVolumes::default());
+        let mut pods = vec![make_pod("web", "a", json!({})); 100];
+        pods.push(make_pod("shop", "a", json!({})));
+        let placement = PodPlacement::with_pods(&nodes, &pods, &volumes);
+        assert_eq!(placement.residents.len(), 2);
     }
 
     #[test]

@@ -32,20 +32,14 @@ fn is_of_kind(pod: &Pod, wanted: &str) -> bool {
 
 /// Files and directories with data of pods that may have run on this machine, also of those that an earlier drain has moved away,
 /// and of workloads that have no pod now.
-///
-/// # Errors
-/// The workloads or the machine can't be read.
-pub(super) async fn find_left_behind(
+async fn find_left_behind(
     kube: &KubeClient,
     remote: &RemoteHost,
     pods: &[Pod],
     volumes: &ClaimedVolumes,
 ) -> Result<Vec<LocalVolume>, StepFailure> {
-    let movable = pods
-        .iter()
-        .filter(|pod| !is_of_kind(pod, "DaemonSet") && !is_of_kind(pod, "Node"));
     let idle = read_idle_templates(kube).await?;
-    let mut candidates = volumes.list_unpinned(&Vec::from_iter(movable.chain(&idle)));
+    let mut candidates = volumes.list_unpinned(&Vec::from_iter(pods.iter().chain(&idle)));
     // No other word may reach `find`, which would take it for an expression.
     candidates.retain(|(path, _)| path.starts_with('/'));
     if candidates.is_empty() {
@@ -80,23 +74,62 @@ fn rename_node(like: Option<&Node>, name: &str) -> Node {
 }
 
 impl NodeLosses {
-    /// `evicted`: the pods that leave the node `name`.
-    pub(super) fn find(
+    /// `evicted`: the pods that leave the node `name`; `own_pods`: all that it has. `machine`: the node's, if it leaves and can be asked.
+    ///
+    /// # Errors
+    /// The cluster or the machine can't be read.
+    pub(super) async fn read(
+        kube: &KubeClient,
         options: &RemoveOptions,
-        name: &str,
-        (nodes, pods, volumes): (&[Node], &[Pod], &ClaimedVolumes),
-        evicted: &[Pod],
-    ) -> Self {
-        let own = nodes.iter().find(|one| node::name(one) == name);
-        let mut afterwards = nodes.to_vec();
+        (name, machine): (&str, Option<&RemoteHost>),
+        (nodes, volumes): (&[Node], &ClaimedVolumes),
+        (own_pods, evicted): (&[Pod], &[Pod]),
+    ) -> Result<Self, StepFailure> {
         let has_joined = |host: &&String| {
             nodes
                 .iter()
                 .any(|one| node::name(one).eq_ignore_ascii_case(host))
         };
+        let own = nodes.iter().find(|one| node::name(one) == name);
         let successor = options.successor.as_ref().filter(|host| !has_joined(host));
-        afterwards.extend(successor.map(|host| rename_node(own, host)));
-        let placement = PodPlacement::new(&afterwards, pods, volumes);
+        let successor = successor.map(|host| rename_node(own, host));
+        let mut placement = PodPlacement::new(nodes.iter().chain(&successor), volumes);
+        let mut with_data = Vec::new();
+        if !evicted.is_empty() || machine.is_some() {
+            let visit = |pod: Pod| {
+                placement.add_pod(&pod);
+                let is_movable = !is_of_kind(&pod, "DaemonSet") && !is_of_kind(&pod, "Node");
+                if machine.is_some() && is_movable && volumes.has_unpinned(&pod) {
+                    with_data.push(pod);
+                }
+            };
+            kube.for_each_pod(None, visit).await?;
+        }
+        let mut found = Self::find(
+            options,
+            name,
+            (nodes, own_pods, volumes),
+            &placement,
+            evicted,
+        );
+        if options.goal == RemoveGoal::Remove {
+            found.attachments = kube.attached_volumes(name).await?;
+        }
+        if let Some(remote) = machine {
+            found.add_volumes(find_left_behind(kube, remote, &with_data, volumes).await?);
+        }
+        Ok(found)
+    }
+
+    /// `pods`: at least those of the node `name`. `evicted`: those that leave it.
+    pub(super) fn find(
+        options: &RemoveOptions,
+        name: &str,
+        (nodes, pods, volumes): (&[Node], &[Pod], &ClaimedVolumes),
+        placement: &PodPlacement<'_>,
+        evicted: &[Pod],
+    ) -> Self {
+        let own = nodes.iter().find(|one| node::name(one) == name);
         let mut found = Self {
             stranded: placement.find_stranded(evicted, name, options.goal == RemoveGoal::Drain),
             ..Self::default()
@@ -130,7 +163,7 @@ impl NodeLosses {
     }
 
     /// Their pods run elsewhere, so they keep their claims and have to stay Ready.
-    pub(super) fn add_volumes(&mut self, left_behind: Vec<LocalVolume>) {
+    fn add_volumes(&mut self, left_behind: Vec<LocalVolume>) {
         for volume in left_behind {
             if !self.volumes.iter().any(|known| known.name == volume.name) {
                 self.volumes.push(LocalVolume {

@@ -37,7 +37,7 @@ use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{
-    KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
+    KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, ready,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, OnceLock};
@@ -273,18 +273,17 @@ async fn collect_facts(
         survey.check_allowed_losses()?;
         drain::check_admission(kube, (&survey.evict, &options.drain), cx.wait()).await?;
     }
-    let (everywhere, volumes) = (kube.pods().await?, ClaimedVolumes::read(kube).await?);
+    let volumes = ClaimedVolumes::read(kube).await?;
     let unasked = survey.refuse.iter().map(|(_, pod)| pod);
     let evicted = Vec::from_iter(survey.evict.iter().chain(unasked).cloned());
+    let own_pods = match options.goal {
+        RemoveGoal::Remove => kube.pods_on(node, "").await?,
+        RemoveGoal::Drain => Vec::new(),
+    };
+    let leaving = (node, remote.as_ref().filter(|_| !other_machine));
+    let pods = (own_pods.as_slice(), evicted.as_slice());
     let mut at_stake =
-        losses::NodeLosses::find(options, node, (nodes, &everywhere, &volumes), &evicted);
-    if options.goal == RemoveGoal::Remove {
-        at_stake.attachments = kube.attached_volumes(node).await?;
-        if let Some(remote) = remote.as_ref().filter(|_| !other_machine) {
-            let left_behind = losses::find_left_behind(kube, remote, &everywhere, &volumes);
-            at_stake.add_volumes(left_behind.await?);
-        }
-    }
+        losses::NodeLosses::read(kube, options, leaving, (nodes, &volumes), pods).await?;
     at_stake.side_effects = survey.describe_side_effects(&volumes);
     let others = nodes.iter().filter(|other| node::name(other) != node);
     let is_member = crate::engine::groups::is_member(site, &options.node);
@@ -298,8 +297,7 @@ async fn collect_facts(
         };
     if let (RemoveGoal::Remove, Some(found)) = (options.goal, found) {
         node::check_inventory_groups(site, found, &options.node)?;
-        let is_here = |pod: &Pod| node_of(pod) == Some(node);
-        if !is_member && everywhere.iter().any(|pod| is_here(pod) && is_etcd(pod)) {
+        if !is_member && own_pods.iter().any(is_etcd) {
             return Err(refuse_unlisted_member(node));
         }
     }

@@ -11,6 +11,7 @@ use crate::facts::node::selector::HOSTNAME;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
 use crate::hint_commands::find_commands;
+use crate::steps::drain::placement::PodPlacement;
 use crate::steps::outcome::{ClusterHealth, report_outcome};
 use crate::test_objects::{make_node, make_pod, make_volume, use_claim};
 use fuzz_support::chaos::{
@@ -179,13 +180,20 @@ impl ClusterModel {
             .iter()
             .filter(|pod| kopsrun_cluster::kube::node_of(pod) == Some(name));
         let evicted = Vec::from_iter(own_pods.cloned());
+        let placement = PodPlacement::with_pods(&nodes, &pods, &VOLUMES);
         let leaves = options.goal == RemoveGoal::Remove;
         let facts = RemoveFacts {
             there: !own.is_removed,
             ready: if own.is_ready() { "True" } else { "Unknown" }.to_owned(),
             unreachable: (leaves && own.is_off).then(|| StepFailure::new("no route")),
             other_machine: leaves && own.is_lost && !own.is_off,
-            at_stake: NodeLosses::find(&options, name, (&nodes, &pods, &VOLUMES), &evicted),
+            at_stake: NodeLosses::find(
+                &options,
+                name,
+                (&nodes, &pods, &VOLUMES),
+                &placement,
+                &evicted,
+            ),
             ..RemoveFacts::for_test(name)
         };
         check_rules(&facts, &options)?;

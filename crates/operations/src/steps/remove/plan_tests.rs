@@ -1,7 +1,7 @@
 use super::*;
 
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume};
-use crate::steps::drain::placement::StrandedPod;
+use crate::steps::drain::placement::{PodPlacement, StrandedPod};
 use crate::test_cluster::TestCluster;
 use crate::test_objects::{make_node, make_pod};
 use serde_json::json;
@@ -212,7 +212,14 @@ fn what_stays_on_the_node_is_named_and_needs_no_consent() {
     let (nodes, volumes) = ([make_node("node4", json!({}))], ClaimedVolumes::default());
     let pods = [own("agent", "DaemonSet"), own("router", "Node")];
     let mut facts = worker();
-    facts.at_stake = NodeLosses::find(&remove(), "node4", (&nodes, &pods, &volumes), &[]);
+    let placement = PodPlacement::with_pods(&nodes, &pods, &volumes);
+    facts.at_stake = NodeLosses::find(
+        &remove(),
+        "node4",
+        (&nodes, &pods, &volumes),
+        &placement,
+        &[],
+    );
     let notes = plan(&facts, &remove()).expect("a plan").notes.join("\n");
     for wanted in [
         "hostPath /srv/agent",

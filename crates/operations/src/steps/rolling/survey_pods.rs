@@ -23,9 +23,13 @@ pub(crate) async fn survey_pods(
         .buffered(AT_ONCE)
         .try_collect()
         .await?;
-    let (all, nodes, budgets) = tokio::try_join!(kube.pods(), kube.nodes(), kube.budgets())?;
+    let (nodes, budgets) = tokio::try_join!(kube.nodes(), kube.budgets())?;
     let volumes = ClaimedVolumes::read(kube).await?;
-    let placement = PodPlacement::new(&nodes, &all, &volumes);
+    let mut placement = PodPlacement::new(&nodes, &volumes);
+    if surveys.iter().any(|survey| !survey.evict.is_empty()) {
+        kube.for_each_pod(None, |pod| placement.add_pod(&pod))
+            .await?;
+    }
     let mut stranded = Vec::new();
     for (target, survey) in targets.iter().zip(&surveys) {
         stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));

@@ -72,9 +72,10 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             override_proxy(map, &rebuild_context.spec.proxy_overrides);
         })
         .await?;
-    for pod in kube.pods().await? {
+    let mut stale = Vec::new();
+    let keep_stale = |pod: kube::Pod| {
         let Some(node) = kube::node_of(&pod) else {
-            continue;
+            return;
         };
         let owner = kube::controller(&pod).unwrap_or_default();
         // kubeadm finds the etcd members by their mirror pods.
@@ -82,8 +83,12 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         // It may have started with the old endpoint already.
         let is_proxy = owner.0 == "DaemonSet" && owner.1 == "kube-proxy";
         if is_old_mirror || is_proxy || !staying.contains(node) {
-            kube.forget(&pod).await?;
+            stale.push(pod);
         }
+    };
+    kube.for_each_pod(None, keep_stale).await?;
+    for pod in &stale {
+        kube.forget(pod).await?;
     }
     let attachments = "/apis/storage.k8s.io/v1/volumeattachments";
     for attachment in kube.objects(attachments).await?.unwrap_or_default() {

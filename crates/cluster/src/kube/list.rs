@@ -1,0 +1,128 @@
+//! Lists in pages, so that no response grows with the cluster
+//! (<https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>).
+
+use super::answer_limit::LONGEST;
+use super::{KubeClient, KubeError};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use kube::api::ListParams;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// Objects in a page, as kubectl asks for.
+const PAGE: u32 = 500;
+/// A page counts with at least so many bytes, so that empty ones come to an end too.
+const LEAST: usize = 64 << 10;
+/// Bytes of a list that isn't kept: 150,000 pods of 25 KiB.
+pub(super) const LONGEST_STREAM: usize = 4000 << 20;
+
+#[derive(Deserialize)]
+struct ListPage<T> {
+    #[serde(default)]
+    metadata: ListMeta,
+    items: Option<Vec<T>>,
+}
+
+impl KubeClient {
+    /// All objects at `path`, which may have a query.
+    pub(super) async fn list<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        path: &str,
+    ) -> Result<Vec<T>, KubeError> {
+        let mut all = Vec::new();
+        self.visit_list(what, path, LONGEST, |one| all.push(one))
+            .await?;
+        Ok(all)
+    }
+
+    /// Gives `visit` each object once, also where a page is asked for again. All pages show the same moment.
+    /// `longest`: the limit for all pages together, in bytes.
+    pub(super) async fn visit_list<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        path: &str,
+        longest: usize,
+        mut visit: impl FnMut(T),
+    ) -> Result<(), KubeError> {
+        let (mut params, mut length) = (ListParams::default().limit(PAGE), 0);
+        while length < longest {
+            let (page, bytes) = self.call(what, || self.read_page(path, &params)).await?;
+            length += bytes.max(LEAST);
+            page.items.into_iter().flatten().for_each(&mut visit);
+            match page.metadata.continue_ {
+                Some(token) if !token.is_empty() => params.continue_token = Some(token),
+                _ => return Ok(()),
+            }
+        }
+        Err(KubeError::Refused(format!(
+            "failed to {what}: the list is longer than {} MiB",
+            longest >> 20
+        )))
+    }
+
+    /// With its length in bytes.
+    async fn read_page<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        params: &ListParams,
+    ) -> Result<(ListPage<T>, usize), kube::Error> {
+        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let paged = kube::core::Request::new(path).list(params);
+        let paged = paged.map_err(kube::Error::BuildRequest)?;
+        let request = http::Request::get(format!("{}&{query}", paged.uri())).body(Vec::new());
+        let request = request.map_err(kube::Error::HttpError)?;
+        let text = self.client.request_text(request).await?;
+        let page = serde_json::from_str(&text).map_err(kube::Error::SerdeError)?;
+        Ok((page, text.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use http::{Request, Response};
+    use kube::client::Body;
+    use serde_json::{Value, json};
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    /// A stand-in for an API server: a real one can't be made to fail at one page. `answer` gets the query.
+    fn serve(answer: impl Fn(&str) -> (u16, Value) + Send + 'static) -> KubeClient {
+        let server = tower::service_fn(move |request: Request<Body>| {
+            let (code, body) = answer(request.uri().query().unwrap_or_default());
+            let body = Body::from(body.to_string().into_bytes());
+            let response = Response::builder().status(code).body(body);
+            std::future::ready(Ok::<_, Infallible>(response.expect("a response")))
+        });
+        KubeClient {
+            client: kube::Client::new(server, "default"),
+            ..KubeClient::without_server()
+        }
+    }
+
+    #[tokio::test]
+    async fn a_page_that_fails_is_asked_for_again_and_counts_once() {
+        let has_failed = AtomicBool::new(false);
+        let kube = serve(move |query| {
+            assert!(query.contains("limit=500") && query.ends_with("&labelSelector=a"));
+            if !query.contains("continue=x%26y") {
+                let page = json!({ "metadata": { "continue": "x&y" }, "items": [1, 2] });
+                (200, page)
+            } else if has_failed.swap(true, Ordering::Relaxed) {
+                (200, json!({ "metadata": { "continue": "" }, "items": [3] }))
+            } else {
+                let status = json!({ "status": "Failure", "message": "no etcd", "code": 503 });
+                (503, status)
+            }
+        });
+        let all = kube.list::<u8>("list", "/api/v1/pods?labelSelector=a");
+        assert_eq!(all.await.expect("a list"), [1, 2, 3]);
+    }
+
+    #[tokio::test]
+    async fn a_list_without_a_last_page_is_refused() {
+        let kube = serve(|_| (200, json!({ "metadata": { "continue": "x" } })));
+        let why = kube.nodes().await.expect_err("a refusal").to_string();
+        assert!(why.contains("longer than 512 MiB"), "{why}");
+    }
+}
