@@ -12,6 +12,7 @@ pub mod parse_labels;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{PLANES, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
+use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
@@ -149,8 +150,12 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
 
 /// The host of the inventory that the node with this name is.
 pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
-    let mut hosts = site.inventory.hosts().into_iter();
-    let found = hosts.find(|host| find(site, nodes, host).is_some_and(|found| name(found) == node));
+    let own = std::slice::from_ref(nodes.iter().find(|one| name(one) == node)?);
+    // Only a host that fits this node is compared with all nodes.
+    let hosts = site.inventory.hosts().into_iter();
+    let mut fitting = hosts.filter(|host| find(site, own, host).is_some());
+    let found =
+        fitting.find(|host| find(site, nodes, host).is_some_and(|found| name(found) == node));
     found.map(|host| host.to_string())
 }
 
@@ -182,7 +187,7 @@ pub fn require_node<'a>(
         let all: Vec<&str> = nodes.iter().map(name).collect();
         StepFailure::new(format!("there is no node {host}"))
             .suggest(host, &all)
-            .hint(format!("the cluster's nodes: {}", all.join(", ")))
+            .hint(format!("the cluster's nodes: {}", list_some(&all)))
     })
 }
 
