@@ -25,6 +25,8 @@ use std::time::Duration;
 
 /// Moves the cursor to the top left corner, and erases all below it.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+/// With these, the problems and the hints, the overview stays within 60 lines.
+const MOST_NODES: usize = 20;
 
 /// Show an overview of the cluster
 ///
@@ -39,6 +41,9 @@ pub(crate) struct ClusterStatusArgs {
     /// The pause between two checks is 5 seconds, or SECONDS.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u64).range(1..))]
     watch: Option<u64>,
+    /// Show every node; otherwise at most 20: the control plane, then those with a problem
+    #[arg(long)]
+    all: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -53,7 +58,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
     let site = args.operation.site(context)?;
     block_on(context, async {
         if let Some(seconds) = args.watch {
-            let watching = watch(&site, Duration::from_secs(seconds), context);
+            let watching = watch(&site, Duration::from_secs(seconds), args.all, context);
             let ended = context.cancel.run_until_cancelled(watching).await;
             return ended.unwrap_or(Ok(0));
         }
@@ -66,7 +71,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             }
             OutputFormat::Text => {
                 let mut report = ReportText::default();
-                draw(&mut report, &overview, &routes, Timestamp::now());
+                draw(&mut report, &overview, &routes, args.all, Timestamp::now());
                 context.print_report(&report)?;
             }
         }
@@ -87,12 +92,13 @@ async fn read_overview(
 async fn watch(
     site: &ClusterSite,
     pause: Duration,
+    all: bool,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
     loop {
         let (overview, routes) = read_overview(site, context).await;
         let (mut report, now) = (ReportText::default(), Timestamp::now());
-        draw(&mut report, &overview, &routes, now);
+        draw(&mut report, &overview, &routes, all, now);
         let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
         report.field("updated", LineTone::Dim, &time);
         // `print` would escape this. If the terminal is gone, the report below says so.
@@ -102,9 +108,15 @@ async fn watch(
     }
 }
 
-fn draw(report: &mut ReportText, overview: &ClusterOverview, routes: &[String], now: Timestamp) {
+fn draw(
+    report: &mut ReportText,
+    overview: &ClusterOverview,
+    routes: &[String],
+    all: bool,
+    now: Timestamp,
+) {
     match &overview.kubernetes {
-        Some(kubernetes) => draw_nodes(report, kubernetes),
+        Some(kubernetes) => draw_nodes(report, kubernetes, all),
         None => report.field("Kubernetes", LineTone::Dim, "unknown"),
     }
     let (tone, text) = overview
@@ -155,9 +167,40 @@ fn draw(report: &mut ReportText, overview: &ClusterOverview, routes: &[String], 
     }
 }
 
-fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview) {
+fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview, all: bool) {
+    let mut nodes = Vec::from_iter(&kubernetes.nodes);
+    if all || nodes.len() <= MOST_NODES {
+        draw_table(report, &nodes);
+        report.gap();
+        draw_counts(report, kubernetes);
+        return;
+    }
+    // The control plane comes first, or a few dead workers would hide it.
+    let is_server = |node: &NodeLine| {
+        let mut roles = node.roles.iter().map(String::as_str);
+        roles.any(|role| ["control-plane", "master", "etcd"].contains(&role))
+    };
+    nodes.sort_by_key(|node| {
+        (
+            !is_server(node),
+            node.ready == "True",
+            node.cordoned.is_none(),
+        )
+    });
+    draw_counts(report, kubernetes);
+    report.gap();
+    draw_table(report, &nodes[..MOST_NODES]);
+    let more = nodes.len() - MOST_NODES;
+    report.line(
+        LineTone::Dim,
+        &format!("and {more} more; to show every node: --all"),
+    );
+    report.gap();
+}
+
+fn draw_table(report: &mut ReportText, nodes: &[&NodeLine]) {
     let mut table = TextTable::new(["NODE", "STATE", "ROLES", "VERSION", "ADDRESS", "TAINTS"]);
-    for node in &kubernetes.nodes {
+    for node in nodes {
         // Kubernetes' own say again what the state says. Those of roles are shortened as the roles are.
         let own = |taint: &&NodeTaint| !taint.key.starts_with("node.kubernetes.io/");
         let shorten = |taint: &NodeTaint| taint.to_string().replace("node-role.kubernetes.io/", "");
@@ -177,7 +220,9 @@ fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview) {
         table.set_tone("STATE", tone);
     }
     report.table(&table);
-    report.gap();
+}
+
+fn draw_counts(report: &mut ReportText, kubernetes: &KubernetesOverview) {
     let through = kubernetes.through.as_ref();
     let all = kubernetes.nodes.len();
     let ready = kubernetes.nodes.iter().filter(|n| n.ready == "True");
@@ -283,5 +328,43 @@ fn ago(then: Timestamp, now: Timestamp) -> String {
         (hours @ 48.., _) => count_of(hours / 24, "day"),
         (hours @ 2.., _) => count_of(hours, "hour"),
         (_, minutes) => count_of(minutes, "minute"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::output::color::AnsiPainter;
+
+    #[test]
+    fn a_big_cluster_shows_its_counts_its_servers_and_what_is_wrong() {
+        let node = |number: usize| NodeLine {
+            name: format!("n{number}"),
+            ready: if number == 4000 { "False" } else { "True" }.to_owned(),
+            roles: Vec::from_iter((number == 4999).then(|| "etcd".to_owned())),
+            version: "v1.34.3".to_owned(),
+            address: String::new(),
+            cordoned: None,
+            taints: Vec::new(),
+        };
+        let kubernetes = KubernetesOverview {
+            version: "v1.34.3".to_owned(),
+            through: None,
+            nodes: (0..5000).map(node).collect(),
+        };
+        let paint = |all| {
+            let mut report = ReportText::default();
+            draw_nodes(&mut report, &kubernetes, all);
+            report.paint(AnsiPainter { on: false })
+        };
+        let text = paint(false);
+        let lines = Vec::from_iter(text.lines());
+        assert!(lines[0].contains("4999 of 5000 nodes ready"), "{text}");
+        assert!(
+            lines[3].starts_with("n4999 ") && lines[4].starts_with("n4000 "),
+            "{text}"
+        );
+        assert!(text.contains("and 4980 more") && lines.len() < 30, "{text}");
+        assert!(paint(true).lines().count() > 5000);
     }
 }

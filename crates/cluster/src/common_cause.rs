@@ -3,6 +3,10 @@
 use indexmap::{IndexMap, IndexSet};
 use std::fmt;
 
+/// More hosts than these are counted, and only a few are named.
+pub const NAMED: usize = 10;
+const SAMPLES: usize = 3;
+
 /// Hosts that fail for the same reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommonCause {
@@ -12,7 +16,16 @@ pub struct CommonCause {
 
 impl fmt::Display for CommonCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.hosts.join(", "), self.reason)
+        let (hosts, reason) = (&self.hosts, &self.reason);
+        if hosts.len() <= NAMED {
+            return write!(f, "{}: {reason}", hosts.join(", "));
+        }
+        let (all, first) = (hosts.len(), hosts[..SAMPLES].join(", "));
+        write!(
+            f,
+            "{all} hosts: {reason}: {first} and {} more",
+            all - SAMPLES
+        )
     }
 }
 
@@ -73,6 +86,15 @@ pub fn without_addresses(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_hosts_are_counted() {
+        let failures = Vec::from_iter((1..=1994).map(|n| (format!("w{n}"), "connection refused")));
+        assert_eq!(
+            describe_causes(&failures),
+            ["1994 hosts: connection refused: w1, w2, w3 and 1991 more"]
+        );
+    }
 
     #[test]
     fn hosts_with_different_addresses_share_a_cause() {

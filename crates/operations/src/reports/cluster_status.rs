@@ -17,7 +17,7 @@ use crate::tools::backup::schedule::JobOverview;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::common_cause::merge_hints;
+use kopsrun_cluster::common_cause::{CommonCause, NAMED, merge_hints};
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
 };
@@ -133,12 +133,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     let kubernetes = kubernetes.map_err(|why| report("Kubernetes", &api_hosts(site), why));
     let etcd = etcd.map_err(|why| report("etcd", &etcd_hosts(site), why));
     let (kubernetes, etcd) = (kubernetes.ok(), etcd.ok());
-    problems.extend(
-        kubernetes
-            .iter()
-            .flat_map(|k| &k.nodes)
-            .filter_map(node_problem),
-    );
+    problems.extend(kubernetes.iter().flat_map(|k| describe_unready(&k.nodes)));
     for line in listing
         .certificates
         .iter()
@@ -277,15 +272,24 @@ fn roles(node: &Node) -> Vec<String> {
         .collect()
 }
 
-fn node_problem(node: &NodeLine) -> Option<String> {
-    match node.ready.as_str() {
-        "True" => None,
-        "False" => Some(format!("{} is NotReady", node.name)),
-        _ => Some(format!(
-            "the kubelet on {} has stopped reporting",
-            node.name
-        )),
-    }
+/// A line for each node, or one for many with the same problem.
+fn describe_unready(nodes: &[NodeLine]) -> Vec<String> {
+    let unready = nodes.iter().filter(|node| node.ready != "True");
+    let (sick, silent): (Vec<&NodeLine>, Vec<&NodeLine>) =
+        unready.partition(|node| node.ready == "False");
+    let describe = |nodes: Vec<&NodeLine>, reason: &str, one: fn(&str) -> String| {
+        if nodes.len() <= NAMED {
+            return Vec::from_iter(nodes.iter().map(|node| one(&node.name)));
+        }
+        let hosts = Vec::from_iter(nodes.iter().map(|node| node.name.clone()));
+        let reason = reason.to_owned();
+        vec![CommonCause { hosts, reason }.to_string()]
+    };
+    let sick = describe(sick, "NotReady", |name| format!("{name} is NotReady"));
+    let silent = describe(silent, "the kubelet has stopped reporting", |name| {
+        format!("the kubelet on {name} has stopped reporting")
+    });
+    [sick, silent].concat()
 }
 
 fn ailing(status: &EtcdStatus) -> Vec<String> {
