@@ -7,6 +7,7 @@
 #![allow(dead_code, reason = "every test file uses a part of it")]
 
 pub mod empty;
+mod guard;
 pub mod kubernetes;
 mod terminal;
 
@@ -38,6 +39,7 @@ pub struct TestLab {
     /// Size of the disks of new hosts, where they have one.
     disk: Option<&'static str>,
     home: tempfile::TempDir,
+    _guard: Option<guard::LabGuard>,
 }
 
 /// How a program ended, and what it said.
@@ -136,6 +138,7 @@ impl TestLab {
 
     fn empty(name: String, own: bool, disk: Option<&'static str>) -> Self {
         Self {
+            _guard: own.then(|| guard::LabGuard::start(&name)),
             name,
             hosts: Vec::new(),
             own,
