@@ -26,7 +26,10 @@ pub(crate) fn pool(
     let configured = configured.and_then(|seconds| u64::try_from(seconds).ok());
     let timeout = args.timeout.or(configured).unwrap_or(1);
     settings.connect_timeout = Duration::from_secs(timeout.max(1));
+    settings.is_timeout_chosen =
+        args.timeout.is_some() || config.given_value("DEFAULT_TIMEOUT").is_some();
     settings.parallel = context.forks(args.forks).max(64);
+    settings.parallel_sockets = super::resource_limits::count_sockets(settings.parallel);
     settings
         .accept_new
         .extend(args.accept_new_host_key.iter().cloned());

@@ -4,13 +4,27 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Hosts for each processor: they wait most of the time.
 const PER_PROCESSOR: usize = 64;
+const SOCKETS_PER_LOGIN: usize = 32;
 
 /// How many hosts work at the same time when nobody says: more with more processors, and no more than half of the files
 /// that may be open.
 pub(crate) fn forks() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    max_forks(processors, count_files())
+}
+
+/// How many sockets may wait while `logins` hosts log in. sshd drops a connection that waits for longer than its `LoginGraceTime`, which
+/// hardened hosts set to a minute. They take no more than half of the files that may be open.
+pub(super) fn count_sockets(logins: usize) -> usize {
+    open_many_files();
+    logins
+        .saturating_mul(SOCKETS_PER_LOGIN)
+        .min(count_files() / 2)
+}
+
+fn count_files() -> usize {
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    max_forks(processors, usize::try_from(files).unwrap_or(usize::MAX))
+    usize::try_from(files).unwrap_or(usize::MAX)
 }
 
 fn max_forks(processors: usize, files: usize) -> usize {

@@ -108,7 +108,7 @@ pub enum LinkError {
         notes: Box<[String]>,
     },
     /// A bastion on the way failed.
-    #[error("{host}: bastion {via}: {source}")]
+    #[error("{host}: bastion {via}: {}", .source.reason())]
     Jump {
         host: String,
         via: String,
@@ -253,6 +253,24 @@ impl LinkError {
         }
     }
 
+    /// The message without the host's name.
+    fn reason(&self) -> String {
+        self.to_string()
+            .replacen(&format!("{}: ", self.host()), "", 1)
+    }
+
+    /// No sshd has answered, on the host or on its bastion.
+    pub fn is_down(&self) -> bool {
+        match self {
+            Self::Unreachable { .. }
+            | Self::Refused { .. }
+            | Self::Timeout { .. }
+            | Self::Frozen { .. } => true,
+            Self::Jump { source, .. } => source.is_down(),
+            _ => false,
+        }
+    }
+
     /// Something was under way on the host when the connection went.
     pub fn is_lost(&self) -> bool {
         matches!(self, Self::Lost { .. })
@@ -272,7 +290,7 @@ impl LinkError {
             ],
             Self::Timeout { address, .. } => vec![
                 format!("check that the machine is powered on and that no firewall drops packets to {address}"),
-                "on a slow network, raise ConnectTimeout in ~/.ssh/config".to_owned(),
+                "on a slow network, raise --timeout, or ConnectTimeout in ~/.ssh/config".to_owned(),
             ],
             Self::Frozen { .. } => vec![
                 "the kernel answers but sshd doesn't: the machine is hung, out of memory, or its disk is stuck".to_owned(),

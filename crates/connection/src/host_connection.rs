@@ -6,8 +6,8 @@ use super::error::LinkError;
 use super::file_content::BlobSource;
 use super::pool::SharedPool;
 use super::process;
-use super::ssh::{ChannelExit, ChannelPipe, SshSession};
-use super::target::{ConnectionMethod, ConnectionTarget};
+use super::ssh::{ChannelExit, ChannelPipe, SilenceFlag, SshSession};
+use super::target::{ConnectionMethod, ConnectionTarget, SshHop};
 use host::{ModuleOutcome, ModuleTask};
 use std::any::Any;
 use std::sync::Arc;
@@ -28,6 +28,7 @@ pub(super) struct HostConnection {
     attempts: AtomicU64,
     /// sshd has refused a tunnel. It isn't asked again, because it logs each refusal.
     pub(super) forwarding_refused: AtomicBool,
+    pub(super) silence: SilenceFlag,
 }
 
 #[derive(Default)]
@@ -60,11 +61,23 @@ impl HostConnection {
             state: tokio::sync::Mutex::default(),
             attempts: AtomicU64::new(0),
             forwarding_refused: AtomicBool::new(false),
+            silence: SilenceFlag::default(),
         }
     }
 
     pub(super) fn name(&self) -> &str {
         &self.target.name
+    }
+
+    /// The host's own hop, unless an option or ssh_config sets its timeout.
+    pub(super) fn find_hop_with_default_timeout(&self) -> Option<&SshHop> {
+        let (ConnectionMethod::Ssh(hops), settings) =
+            (&self.target.connection, &self.pool.settings)
+        else {
+            return None;
+        };
+        let is_default = |hop: &&SshHop| hop.connect_timeout == settings.connect_timeout;
+        (hops.last().filter(is_default)).filter(|_| !settings.is_timeout_chosen)
     }
 
     pub(super) async fn carrier(&self) -> Result<TransportKind, LinkError> {
@@ -180,7 +193,7 @@ impl HostConnection {
                 };
                 let via = pool.bastion(self.name(), before).await?;
                 // The agent's program is read and hashed while the host shakes hands.
-                let connecting = pool.hop(self.name(), self.name(), last, via);
+                let connecting = pool.hop(self.name(), self.name(), last, via, Some(&self.silence));
                 let (ssh, _) = tokio::join!(connecting, pool.programs());
                 Ok(TransportKind::Ssh(Arc::new(ssh?)))
             }

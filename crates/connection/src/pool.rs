@@ -10,15 +10,15 @@ use super::keys::KeyRing;
 use super::known_hosts::KnownHostsCache;
 use super::process;
 use super::settings::{ConnectionSettings, HostKeyPolicy, HostKeyQuestion};
-use super::ssh::{self, ConnectContext, SshSession, lock};
+use super::ssh::{self, ConnectContext, SilenceFlag, SshSession, lock};
 use super::target::{ConnectionMethod, ConnectionTarget, SshHop, SshProgram};
 use russh::ChannelOpenFailure;
 use std::collections::HashMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore, watch};
 
 /// How many hosts share one connection to a bastion: one host that takes its bytes slowly slows these down and no
 /// others.
@@ -36,11 +36,14 @@ pub(super) struct SharedPool {
     /// Fingerprints, by [`pin_name`].
     pinned_keys: Mutex<HashMap<String, String>>,
     /// Hosts that are being connected to.
-    connects: Semaphore,
+    sockets: Semaphore,
+    logins: Semaphore,
     /// By address or bastion.
     handshakes: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// By the way to them and the share of hosts.
     bastions: Mutex<HashMap<String, BastionSlot>>,
+    /// By the way to them.
+    bastion_states: Mutex<HashMap<String, Arc<BastionState>>>,
     /// Hosts behind each bastion, in the order in which they came.
     behind: Mutex<HashMap<String, Vec<String>>>,
     links: Mutex<HashMap<String, HostLink>>,
@@ -49,6 +52,14 @@ pub(super) struct SharedPool {
 
 /// A bastion's connection, or the place where it is being made.
 type BastionSlot = Arc<tokio::sync::Mutex<Option<Arc<SshSession>>>>;
+
+/// What all connections to one bastion have in common.
+#[derive(Default)]
+struct BastionState {
+    has_answered: AtomicBool,
+    /// The last failure before its first answer. All hosts that wait behind it get this one, and don't try in turn.
+    outage: watch::Sender<Option<LinkError>>,
+}
 
 /// One host. Clones share the connection; after a loss the next use makes a new one.
 #[derive(Clone)]
@@ -87,7 +98,8 @@ pub type HostTunnel = Box<dyn HostStream>;
 impl ConnectionPool {
     pub fn new(settings: ConnectionSettings) -> Self {
         Self(Arc::new(SharedPool {
-            connects: Semaphore::new(settings.parallel.max(1)),
+            sockets: Semaphore::new(settings.parallel_sockets.max(settings.parallel).max(1)),
+            logins: Semaphore::new(settings.parallel.max(1)),
             questions: Arc::new(HostKeyQuestions::new(Arc::clone(&settings.prompt))),
             settings,
             keys: Arc::default(),
@@ -95,6 +107,7 @@ impl ConnectionPool {
             pinned_keys: Mutex::default(),
             handshakes: Mutex::default(),
             bastions: Mutex::default(),
+            bastion_states: Mutex::default(),
             behind: Mutex::default(),
             links: Mutex::default(),
             programs: OnceCell::new(),
@@ -195,24 +208,51 @@ impl SharedPool {
                     .entry(format!("{way}#{share}"))
                     .or_default(),
             );
-            let mut place = place.lock().await;
-            let ready = place.as_ref().filter(|ssh| !ssh.is_closed()).cloned();
-            let ssh = match ready {
-                Some(ssh) => ssh,
-                None => self
-                    .hop(host, "(bastion)", hop, via)
-                    .await
-                    .map(Arc::new)
-                    .map_err(|error| LinkError::Jump {
-                        host: host.to_owned(),
-                        via: format!("{}@{}", hop.user, hop.alias),
-                        source: Box::new(error),
-                    })?,
-            };
-            *place = Some(Arc::clone(&ssh));
-            via = Some(ssh);
+            let state = Arc::clone(lock(&self.bastion_states).entry(way.clone()).or_default());
+            let ssh = self.share_bastion(host, hop, via, &place, &state).await;
+            via = Some(ssh.map_err(|error| LinkError::Jump {
+                host: host.to_owned(),
+                via: format!("{}@{}", hop.user, hop.alias),
+                source: Box::new(error),
+            })?);
         }
         Ok(via)
+    }
+
+    /// The connection in `place`, or a new one.
+    async fn share_bastion(
+        &self,
+        host: &str,
+        hop: &SshHop,
+        via: Option<Arc<SshSession>>,
+        place: &BastionSlot,
+        state: &BastionState,
+    ) -> Result<Arc<SshSession>, LinkError> {
+        let mut outage = state.outage.subscribe();
+        let connect = async {
+            let mut place = place.lock().await;
+            if let Some(ssh) = place.as_ref().filter(|ssh| !ssh.is_closed()) {
+                return Ok(Arc::clone(ssh));
+            }
+            let result = self.hop(host, "(bastion)", hop, via, None).await;
+            match &result {
+                Ok(_) => state.has_answered.store(true, Ordering::Relaxed),
+                Err(error) if error.is_down() && !state.has_answered.load(Ordering::Relaxed) => {
+                    state.outage.send_replace(Some(error.clone()));
+                }
+                Err(_) => {}
+            }
+            Ok(Arc::clone(place.insert(Arc::new(result?))))
+        };
+        let others_failure = async {
+            outage.changed().await.ok()?;
+            outage.borrow().clone()
+        };
+        tokio::select! {
+            biased;
+            Some(error) = others_failure => Err(error),
+            result = connect => result,
+        }
     }
 
     /// Which of several connections to the same bastion this host takes.
@@ -242,8 +282,9 @@ impl SharedPool {
         label: &str,
         hop: &SshHop,
         via: Option<Arc<SshSession>>,
+        silence: Option<&SilenceFlag>,
     ) -> Result<SshSession, LinkError> {
-        let first = self.try_hop(host, hop, via.clone()).await;
+        let first = self.try_hop(host, hop, via.clone(), silence).await;
         let key = match &first {
             Err(LinkError::UnknownHostKey {
                 name,
@@ -259,7 +300,7 @@ impl SharedPool {
             _ => return first,
         };
         if self.questions.ask(key).await {
-            self.try_hop(host, hop, via).await
+            self.try_hop(host, hop, via, silence).await
         } else {
             first
         }
@@ -270,9 +311,10 @@ impl SharedPool {
         host: &str,
         hop: &SshHop,
         via: Option<Arc<SshSession>>,
+        silence: Option<&SilenceFlag>,
     ) -> Result<SshSession, LinkError> {
         let _attempt = self.questions.begin_attempt();
-        let _permit = self.connects.acquire().await;
+        let _permit = self.sockets.acquire().await;
         let inspector = self.inspector(host, hop)?;
         let most = self.settings.parallel_per_address.max(1);
         let handshakes = Arc::clone(
@@ -285,6 +327,8 @@ impl SharedPool {
             settings: &self.settings,
             keys: &self.keys,
             handshakes: &handshakes,
+            logins: &self.logins,
+            silence,
         };
         ssh::connect(hop, via, inspector, &around).await
     }
@@ -317,6 +361,32 @@ impl HostLink {
     /// Connects and logs in, unless that has happened.
     pub async fn connect(&self) -> Result<(), LinkError> {
         self.0.carrier().await.map(drop)
+    }
+
+    /// An attempt to connect is under way, and the host has not answered as one that runs would have.
+    /// Never true behind a bastion or with the ssh program, which don't show how far they are.
+    pub fn is_silent(&self) -> bool {
+        *self.0.silence.borrow()
+    }
+
+    /// Ends when [`Self::is_silent`], with the error for who won't wait any longer. Never ends where somebody has chosen a timeout.
+    pub async fn wait_for_silence(&self) -> LinkError {
+        if let Some(hop) = self.0.find_hop_with_default_timeout()
+            && self
+                .0
+                .silence
+                .subscribe()
+                .wait_for(|is_silent| *is_silent)
+                .await
+                .is_ok()
+        {
+            return LinkError::Timeout {
+                host: self.name().to_owned(),
+                address: ssh::address(hop),
+                limit: ssh::SILENCE,
+            };
+        }
+        std::future::pending().await
     }
 
     /// Runs one task in the agent; many may run at the same time. Dropping the future cancels the task on the host.

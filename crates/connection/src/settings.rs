@@ -26,8 +26,12 @@ pub struct ConnectionSettings {
     pub auth_timeout: Duration,
     /// How long the agent may take to say hello, its upload not counted.
     pub bootstrap_timeout: Duration,
-    /// How many hosts are connected to at the same time.
+    /// Somebody has chosen `connect_timeout`, so no host is given up sooner.
+    pub is_timeout_chosen: bool,
+    /// How many hosts exchange keys and log in at the same time.
     pub parallel: usize,
+    /// How many sockets may wait for their host or for their turn. A host that is off costs no more than its socket.
+    pub parallel_sockets: usize,
     /// How many handshakes may be under way with one address or bastion (sshd drops some above `MaxStartups` 10).
     pub parallel_per_address: usize,
     /// Inventory names of hosts whose new or changed key is accepted and written down.
@@ -63,7 +67,9 @@ impl ConnectionSettings {
             connect_timeout: Duration::from_secs(10),
             auth_timeout: Duration::from_secs(30),
             bootstrap_timeout: Duration::from_secs(20),
+            is_timeout_chosen: false,
             parallel: 64,
+            parallel_sockets: 128,
             parallel_per_address: 8,
             accept_new: BTreeSet::new(),
             host_key_policy: None,

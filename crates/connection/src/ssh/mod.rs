@@ -8,6 +8,7 @@ mod pipe;
 mod socket;
 
 pub(super) use pipe::{ChannelExit, ChannelPipe};
+pub(super) use socket::{SILENCE, SilenceFlag};
 
 use super::algorithms;
 use super::error::LinkError;
@@ -22,7 +23,7 @@ use russh::{ChannelMsg, Disconnect};
 use socket::{ReceivedBytes, WatchedSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 /// Enough for 640 Mbit/s at 200 ms.
@@ -42,6 +43,9 @@ const RETRIES: [Duration; 5] = [
 /// How often a refused connection is tried again: most refusals are final, and people wait for the error.
 const REFUSED: usize = 2;
 
+/// A host that has sent no banner by then may be frozen, and leaves its turn to the next one.
+const BANNER: Duration = Duration::from_millis(500);
+
 /// A connection that is logged in. Dropping it ends it.
 pub(super) struct SshSession {
     host: String,
@@ -59,6 +63,9 @@ pub(super) struct ConnectContext<'a> {
     pub keys: &'a Arc<KeyRing>,
     /// Handshakes with this address or bastion.
     pub handshakes: &'a Semaphore,
+    /// Key exchanges and logins with all hosts. They cost processor time; waiting for a TCP connection doesn't.
+    pub logins: &'a Semaphore,
+    pub silence: Option<&'a SilenceFlag>,
 }
 
 pub(super) struct SshHandler {
@@ -123,8 +130,15 @@ pub(super) async fn connect(
     let inspector = Arc::new(inspector);
     let inspected = Arc::default();
     let permit = around.handshakes.acquire().await;
-    let (mut handle, reason) =
-        handshake(around.host, hop, via.as_ref(), &inspector, &inspected).await?;
+    let (mut handle, reason, _turn) = handshake(
+        around.host,
+        hop,
+        via.as_ref(),
+        &inspector,
+        &inspected,
+        Some(around),
+    )
+    .await?;
     let untrusted = lock(&inspected).untrusted;
     auth::log_in(&mut handle, hop, untrusted, around).await?;
     drop(permit);
@@ -144,7 +158,16 @@ pub(super) async fn scan(
     inspector: HostKeyInspector,
 ) -> Result<HostKey, LinkError> {
     let inspected = Arc::default();
-    match handshake(host, hop, via.as_ref(), &Arc::new(inspector), &inspected).await {
+    match handshake(
+        host,
+        hop,
+        via.as_ref(),
+        &Arc::new(inspector),
+        &inspected,
+        None,
+    )
+    .await
+    {
         Err(error) => lock(&inspected).scanned.take().ok_or(error),
         Ok(_) => Err(LinkError::NotSsh {
             host: host.to_owned(),
@@ -154,16 +177,23 @@ pub(super) async fn scan(
     }
 }
 
-type HandshakeResult = (Handle<SshHandler>, Arc<Mutex<Option<String>>>);
+/// Of [`ConnectContext::logins`].
+type LoginTurn<'a> = Option<SemaphorePermit<'a>>;
+type HandshakeResult<'a> = (
+    Handle<SshHandler>,
+    Arc<Mutex<Option<String>>>,
+    LoginTurn<'a>,
+);
 
 /// TCP, banner and key exchange, again when sshd is too busy to answer.
-async fn handshake(
+async fn handshake<'a>(
     host: &str,
     hop: &SshHop,
     via: Option<&Arc<SshSession>>,
     inspector: &Arc<HostKeyInspector>,
     inspected: &Arc<Mutex<HostKeyInspection>>,
-) -> Result<HandshakeResult, LinkError> {
+    around: Option<&ConnectContext<'a>>,
+) -> Result<HandshakeResult<'a>, LinkError> {
     let mut retries = RETRIES.iter();
     loop {
         let heard = ReceivedBytes::default();
@@ -173,9 +203,9 @@ async fn handshake(
             inspected: Arc::clone(inspected),
             reason: Arc::clone(&reason),
         };
-        let attempt = exchange(host, hop, via, handler, &heard);
+        let attempt = exchange(host, hop, via, handler, &heard, around);
         let error = match attempt.await {
-            Ok(handle) => return Ok((handle, reason)),
+            Ok((handle, turn)) => return Ok((handle, reason, turn)),
             Err(error) => error,
         };
         if let Some(error) = lock(inspected).error.take() {
@@ -193,13 +223,14 @@ async fn handshake(
     }
 }
 
-async fn exchange(
+async fn exchange<'a>(
     host: &str,
     hop: &SshHop,
     via: Option<&Arc<SshSession>>,
     handler: SshHandler,
     heard: &ReceivedBytes,
-) -> Result<Handle<SshHandler>, LinkError> {
+    around: Option<&ConnectContext<'a>>,
+) -> Result<(Handle<SshHandler>, LoginTurn<'a>), LinkError> {
     let inspector = Arc::clone(&handler.inspector);
     let preferred =
         algorithms::preferred_algorithms(&hop.algorithms, &inspector.known, &inspector.names)
@@ -220,11 +251,27 @@ async fn exchange(
         nodelay: true,
         ..client::Config::default()
     });
-    let socket = socket::open(host, hop, via).await?;
+    let socket = socket::open(host, hop, via, around.and_then(|around| around.silence)).await?;
+    let mut turn = match around {
+        Some(around) => around.logins.acquire().await.ok(),
+        None => None,
+    };
     let stream = WatchedSocket::new(socket, heard.clone());
     let limit = hop.connect_timeout;
-    match timeout(limit, client::connect_stream(config, stream, handler)).await {
-        Ok(result) => result.map_err(|error| exchange_error(host, hop, heard, error)),
+    let mut exchanging = std::pin::pin!(timeout(
+        limit,
+        client::connect_stream(config, stream, handler)
+    ));
+    let ended = match timeout(BANNER, &mut exchanging).await {
+        Ok(ended) => ended,
+        Err(_) => {
+            turn = turn.filter(|_| heard.anything());
+            exchanging.await
+        }
+    };
+    match ended {
+        Ok(Ok(handle)) => Ok((handle, turn)),
+        Ok(Err(error)) => Err(exchange_error(host, hop, heard, error)),
         Err(_) if !heard.anything() => Err(LinkError::Frozen {
             host: host.to_owned(),
             address: address(hop),

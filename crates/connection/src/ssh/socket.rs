@@ -9,21 +9,40 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::watch;
 use tokio::time::timeout;
+
+/// A host that runs answers a request for a TCP connection within this time, also if one packet is lost: that is sent again after a
+/// second (RFC 6298).
+pub(crate) const SILENCE: Duration = Duration::from_millis(1500);
+
+/// True while a host has left the request for a TCP connection unanswered for longer than [`SILENCE`].
+pub(crate) type SilenceFlag = watch::Sender<bool>;
+
+/// Lowers the flag, also when the attempt is given up.
+struct RaisedFlag<'a>(&'a SilenceFlag);
+
+impl Drop for RaisedFlag<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(false);
+    }
+}
 
 /// Opens the way to a hop.
 pub(super) async fn open(
     host: &str,
     hop: &SshHop,
     via: Option<&Arc<SshSession>>,
+    silence: Option<&SilenceFlag>,
 ) -> Result<HostTunnel, LinkError> {
     let limit = hop.connect_timeout;
     let opening = async {
         match via {
             Some(via) => tunnel_through(host, hop, via).await,
-            None => tcp(host, hop).await,
+            None => tcp(host, hop, silence).await,
         }
     };
     timeout(limit, opening).await.unwrap_or_else(|_| {
@@ -59,7 +78,23 @@ async fn tunnel_through(
     })
 }
 
-async fn tcp(host: &str, hop: &SshHop) -> Result<HostTunnel, LinkError> {
+async fn dial(address: SocketAddr, silence: Option<&SilenceFlag>) -> io::Result<TcpStream> {
+    let mut connecting = std::pin::pin!(TcpStream::connect(address));
+    if let Ok(result) = timeout(SILENCE, &mut connecting).await {
+        return result;
+    }
+    let _raised = silence.map(|flag| {
+        flag.send_replace(true);
+        RaisedFlag(flag)
+    });
+    connecting.await
+}
+
+async fn tcp(
+    host: &str,
+    hop: &SshHop,
+    silence: Option<&SilenceFlag>,
+) -> Result<HostTunnel, LinkError> {
     let unreachable = |reason: String| LinkError::Unreachable {
         host: host.to_owned(),
         address: address(hop),
@@ -77,7 +112,7 @@ async fn tcp(host: &str, hop: &SshHop) -> Result<HostTunnel, LinkError> {
         .collect();
     let mut last = unreachable("the name has no address".to_owned());
     for one in addresses {
-        match TcpStream::connect(one).await {
+        match dial(one, silence).await {
             Ok(socket) => {
                 // Nagle costs 40 ms per small frame.
                 socket
