@@ -1,6 +1,7 @@
 //! The first page: the whole cluster.
 
-use super::request::{PageRequest, SHORT};
+use super::node_list::NodeQuery;
+use super::request::PageRequest;
 use crate::cluster_cache::ClusterSnapshot;
 use axum::response::Response;
 use jiff::Timestamp;
@@ -8,7 +9,6 @@ use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::groups::etcd_hosts;
-use kopsrun_operations::reports::cluster_status::NodeLine;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use std::collections::BTreeSet;
@@ -24,9 +24,14 @@ pub(super) async fn show(page: PageRequest) -> Response {
         .list_runs(5, &page.user)
         .await
         .unwrap_or_default();
+    let query = NodeQuery {
+        filter: page.parameter("filter"),
+        sort: page.parameter("sort"),
+        page: page.parameter("page"),
+    };
     let more = seen.map_or_else(
         || context! {},
-        |seen| overview(&page.service.site, &seen, page.wants_all()),
+        |seen| overview(&page.service.site, &seen, query),
     );
     page.render("cluster.html", context! { runs => Serde(&runs), ..more })
 }
@@ -42,20 +47,13 @@ fn member_host(site: &ClusterSite, seen: &ObservedMember) -> Option<String> {
     hosts.find(|host| *host == seen.member.name || host == address || has_address(host))
 }
 
-fn overview(site: &ClusterSite, seen: &ClusterSnapshot, all: bool) -> Value {
+fn overview(site: &ClusterSite, seen: &ClusterSnapshot, query: NodeQuery<'_>) -> Value {
     let kubernetes = seen.overview.kubernetes.as_ref();
-    let mut nodes: Vec<&NodeLine> = kubernetes.iter().flat_map(|k| &k.nodes).collect();
-    let is_well = |node: &NodeLine| node.ready == "True" && node.cordoned.is_none();
+    let nodes = kubernetes.map_or(&[][..], |kubernetes| &kubernetes.nodes);
     let ready = nodes.iter().filter(|node| node.ready == "True").count();
     let versions: BTreeSet<&str> = nodes.iter().map(|node| node.version.as_str()).collect();
     let not_ready = nodes.iter().filter(|node| node.ready != "True");
     let mut failed: BTreeSet<String> = not_ready.map(|node| node.name.clone()).collect();
-    let mut hidden = 0;
-    if !all && nodes.len() > SHORT {
-        nodes.sort_by_key(|node| (is_well(node), node.roles.is_empty()));
-        hidden = nodes.len() - SHORT;
-        nodes.truncate(SHORT);
-    }
     let view = seen.overview.etcd.as_ref().map(|etcd| &etcd.view);
     let voters = view.map(|view| {
         let voters = view.voters();
@@ -77,8 +75,7 @@ fn overview(site: &ClusterSite, seen: &ClusterSnapshot, all: bool) -> Value {
     let backup = seen.overview.backup.as_ref();
     context! {
         seen => Serde(seen),
-        nodes => Serde(&nodes),
-        hidden => hidden,
+        list => Serde(query.select_page(nodes)),
         failed => Serde(&failed),
         ready => ready,
         versions => Serde(&versions),

@@ -9,6 +9,7 @@ mod drift;
 mod format;
 mod healing;
 mod node;
+mod node_list;
 mod operations;
 mod report;
 mod request;
@@ -45,6 +46,7 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "cluster.html",
         "drift.html",
         "node.html",
+        "node_list.html",
         "backup.html",
         "compare.html",
         "host_key.html",
