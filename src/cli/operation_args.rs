@@ -16,7 +16,7 @@ use crate::language::inventory::{Inventory, InventoryVars};
 use crate::language::template::{Templar, TemplateSettings};
 use crate::language::value::Value;
 use crate::operations::engine::cluster_site::{
-    ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation, PendingHosts,
+    ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation,
 };
 use crate::operations::engine::playbook_path::{self, StepFiles};
 use crate::operations::engine::{RunContext, RunMode};
@@ -243,7 +243,9 @@ impl OperationArgs {
             },
             model_caches: Arc::default(),
             on_change: None,
-            pending: PendingHosts::default(),
+            pending: Default::default(),
+            down: Default::default(),
+            is_for_report: false,
             etcd_cluster: kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind::Main,
             inventory,
             pool,

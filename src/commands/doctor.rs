@@ -16,6 +16,7 @@ use indexmap::IndexMap;
 use std::collections::BTreeSet;
 
 const STATE_WIDTH: usize = "warning  ".len();
+const MOST_LINES: usize = 60;
 
 /// Check hosts and the cluster for problems
 ///
@@ -26,6 +27,9 @@ const STATE_WIDTH: usize = "warning  ".len();
     after_help = "Examples:\n  kopsrun doctor -i inventory.yml  # problems, worst first, with advice\n  kopsrun doctor -i inventory.yml -v  # also the checks that passed"
 )]
 pub(crate) struct DoctorArgs {
+    /// Show every problem and hint, also beyond 60 lines
+    #[arg(long)]
+    all: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -40,7 +44,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     }
     block_on(context, async {
         let checks = doctor::run_checks(&site);
-        let findings = slow_hosts::with_notice(&site, context, checks).await;
+        let findings = slow_hosts::with_notice(&site, context, checks).await?;
         match context.format {
             OutputFormat::Json => {
                 let each = findings.iter().map(|finding| {
@@ -52,7 +56,10 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
                 });
                 context.print_json(&each.collect())?;
             }
-            OutputFormat::Text => context.print_report(&draw(&findings, context.verbosity > 0))?,
+            OutputFormat::Text if args.all || context.verbosity > 0 => {
+                context.print_report(&draw(&findings, context.verbosity > 0))?;
+            }
+            OutputFormat::Text => context.print_report(&draw_short(&findings))?,
         }
         let bad = findings
             .iter()
@@ -61,11 +68,39 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// Each cause once, with all hosts that have it and its advice below it.
-fn draw(findings: &[DoctorFinding], all: bool) -> ReportText {
+/// In at most [`MOST_LINES`]. Each check gives up lines before any check is left out, and the worst ones stay.
+fn draw_short(findings: &[DoctorFinding]) -> ReportText {
+    let mut report = draw(findings, false);
+    if report.lines.len() <= MOST_LINES {
+        return report;
+    }
+    let mut head = ReportText::default();
+    head.line(LineTone::Plain, &summarize(findings));
+    head.line(LineTone::Dim, "not everything is shown; to see it: --all");
+    head.gap();
+    let room = MOST_LINES.saturating_sub(head.lines.len());
+    for most in [5, 3, 2, 1] {
+        report = draw_checks(findings, false, most);
+        if report.lines.len() <= room {
+            break;
+        }
+    }
+    head.lines.extend(report.lines.into_iter().take(room));
+    head
+}
+
+fn draw(findings: &[DoctorFinding], with_passed: bool) -> ReportText {
+    let mut report = draw_checks(findings, with_passed, usize::MAX);
+    report.gap();
+    report.line(LineTone::Plain, &summarize(findings));
+    report
+}
+
+/// Each cause once, with all hosts that have it and its advice below it. `most`: of the causes and of the hints of one check.
+fn draw_checks(findings: &[DoctorFinding], with_passed: bool, most: usize) -> ReportText {
     let mut checks: IndexMap<(&str, bool, FindingState), Vec<&DoctorFinding>> = IndexMap::new();
     for finding in findings {
-        if all || finding.state > FindingState::Fine || finding.what == doctor::LAYOUT {
+        if with_passed || finding.state > FindingState::Fine || finding.what == doctor::LAYOUT {
             let key = (
                 finding.what,
                 finding.about == doctor::CLUSTER,
@@ -84,27 +119,34 @@ fn draw(findings: &[DoctorFinding], all: bool) -> ReportText {
             FindingState::Warning => (LineTone::ATTENTION, "warning"),
             FindingState::Bad => (LineTone::Bad, "BAD"),
         };
-        for cause in group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.message))) {
+        let mut causes = group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.message)));
+        let mut more = Vec::new();
+        if causes.len() > most {
+            causes.sort_by_key(|cause| std::cmp::Reverse(cause.hosts.len()));
+            more = causes.split_off(most);
+        }
+        let texts = causes.into_iter().map(|cause| {
+            if is_of_cluster {
+                cause.reason
+            } else {
+                cause.to_string()
+            }
+        });
+        for text in texts.chain((!more.is_empty()).then(|| format!("and {} more", more.len()))) {
             let lead = vec![
                 (tone, format!("{state:<STATE_WIDTH$}")),
                 (LineTone::Strong, format!("{check:<check_width$}")),
             ];
-            let text = if is_of_cluster {
-                cause.reason
-            } else {
-                cause.to_string()
-            };
             report.paragraph(lead, LineTone::Plain, &text);
         }
-        for hint in merge_hints(same_check.iter().flat_map(|finding| &finding.advice)) {
+        let hints = merge_hints(same_check.iter().flat_map(|finding| &finding.advice));
+        for hint in hints.into_iter().take(most) {
             let lead = format!("{:STATE_WIDTH$}{:<check_width$}", "", "hint");
             if advice_given.insert(hint.clone()) {
                 report.paragraph(vec![(LineTone::Dim, lead)], LineTone::Plain, &hint);
             }
         }
     }
-    report.gap();
-    report.line(LineTone::Plain, &summarize(findings));
     report
 }
 
@@ -125,6 +167,29 @@ fn summarize(findings: &[DoctorFinding]) -> String {
 mod tests {
     use super::*;
     use crate::output::color::AnsiPainter;
+
+    #[test]
+    fn many_findings_of_one_check_hide_no_other_check() {
+        let finding = |number: usize, what| DoctorFinding {
+            about: format!("w{number}"),
+            what,
+            state: FindingState::Bad,
+            message: format!("{number} s behind"),
+            advice: vec![format!("repair w{number}")],
+        };
+        let clocks = (0..2000).map(|number| finding(number, "clock"));
+        let findings = Vec::from_iter(clocks.chain([finding(7, "disk")]));
+        let text = draw_short(&findings).paint(AnsiPainter { on: false });
+        assert!(text.lines().count() <= MOST_LINES, "{text}");
+        assert!(
+            text.starts_with("2000 hosts and the cluster: 2001 bad"),
+            "{text}"
+        );
+        assert!(
+            text.contains("and 1995 more") && text.contains("disk"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn each_cause_and_each_hint_is_shown_once() {

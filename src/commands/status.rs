@@ -6,6 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
+use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::facts::api_route;
@@ -25,7 +26,7 @@ use std::time::Duration;
 
 /// Moves the cursor to the top left corner, and erases all below it.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
-/// With these, the problems and the hints, the overview stays within 60 lines.
+/// These, with ten problems and ten hints, fit into 60 lines.
 const MOST_NODES: usize = 20;
 
 /// Show an overview of the cluster
@@ -41,7 +42,10 @@ pub(crate) struct ClusterStatusArgs {
     /// The pause between two checks is 5 seconds, or SECONDS.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u64).range(1..))]
     watch: Option<u64>,
-    /// Show every node; otherwise at most 20: the control plane, then those with a problem
+    /// Show every node and problem, and read the certificates of every worker
+    ///
+    /// Otherwise at most 20 nodes are shown: the control plane, then those with a problem. Workers' certificates are read only if there
+    /// are at most 20 workers.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -62,7 +66,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             let ended = context.cancel.run_until_cancelled(watching).await;
             return ended.unwrap_or(Ok(0));
         }
-        let (overview, routes) = read_overview(&site, context).await;
+        let (overview, routes) = read_overview(&site, args.all, context).await?;
         match context.format {
             OutputFormat::Json => {
                 let mut document = serde_json::to_value(&overview).map_err(CliFailure::internal)?;
@@ -82,9 +86,14 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
 
 async fn read_overview(
     site: &ClusterSite,
+    all: bool,
     context: &CommandContext,
-) -> (ClusterOverview, Vec<String>) {
-    let read = join(cluster_status::read_cluster(site), api_route::summary(site));
+) -> Result<(ClusterOverview, Vec<String>), CliFailure> {
+    let site = &site.for_report();
+    let read = join(
+        cluster_status::read_cluster(site, all),
+        api_route::summary(site),
+    );
     slow_hosts::with_notice(site, context, read).await
 }
 
@@ -96,7 +105,7 @@ async fn watch(
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
     loop {
-        let (overview, routes) = read_overview(site, context).await;
+        let (overview, routes) = read_overview(site, all, context).await?;
         let (mut report, now) = (ReportText::default(), Timestamp::now());
         draw(&mut report, &overview, &routes, all, now);
         let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
@@ -127,6 +136,11 @@ fn draw(
     if let Some(first) = &overview.certificate {
         let (tone, text) = describe_expiry(first, overview.certificates_soon);
         report.field("certificates", tone, &text);
+    }
+    if overview.workers_not_read > 0 {
+        let count = overview.workers_not_read;
+        let text = format!("those of {count} workers were not read; to read them: --all");
+        report.field("certificates", LineTone::Dim, &text);
     }
     // Backup sets are matched to the cluster by its identity, which its hosts have.
     let (tone, text) = match (&overview.backup, &overview.etcd, &overview.certificate) {
@@ -159,11 +173,18 @@ fn draw(
             report.field("running", LineTone::Plain, &text);
         }
     }
-    for problem in &overview.problems {
-        report.field("PROBLEM", LineTone::Bad, problem);
-    }
-    for hint in &overview.advice {
-        report.field("hint", LineTone::Plain, hint);
+    for (name, tone, lines) in [
+        ("PROBLEM", LineTone::Bad, &overview.problems),
+        ("hint", LineTone::Plain, &overview.advice),
+    ] {
+        let lines = if all {
+            lines.clone()
+        } else {
+            shorten_list(lines.clone()).collect()
+        };
+        for line in lines {
+            report.field(name, tone, &line);
+        }
     }
 }
 

@@ -78,7 +78,7 @@ fn every_fault_is_found_and_named() {
         ),
         ("nobody", "ssh", "bad", "could not log in"),
         ("deaf", "ssh", "bad", "is not an SSH server"),
-        ("nowhere", "ssh", "bad", "10.99.0.250:22 is unreachable"),
+        ("nowhere", "ssh", "bad", "no answer from 10.99.0.250:22"),
         ("nameless", "ssh", "bad", "node.invalid:22 is unreachable"),
         ("cluster", "backup", "bad", "no backup on this controller"),
         ("cluster", "kubernetes", "bad", ""),

@@ -52,11 +52,20 @@ pub fn group_by_cause<'a>(
     causes.into_values().collect()
 }
 
-/// A line for each cause: `node1, node2: reason`.
+/// A line for each cause, `node1, node2: reason`, as far as [`shorten_list`] leaves them.
 pub fn describe_causes(failures: &[(String, impl AsRef<str>)]) -> Vec<String> {
     let failures = failures.iter().map(|(host, why)| (&**host, why.as_ref()));
     let causes = group_by_cause(failures);
-    causes.iter().map(ToString::to_string).collect()
+    shorten_list(causes.iter().map(ToString::to_string).collect()).collect()
+}
+
+/// The first ten lines, then `and 7 more`.
+pub fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
+    let more = lines.len().saturating_sub(NAMED);
+    lines.truncate(NAMED);
+    lines
+        .into_iter()
+        .chain((more > 0).then(|| format!("and {more} more")))
 }
 
 /// Each hint once, also those that differ only in an address.

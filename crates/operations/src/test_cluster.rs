@@ -63,6 +63,8 @@ fn make_site(dir: &Path) -> ClusterSite {
         consent: Arc::new(NoConfirmation),
         shown_plan: None,
         pending: Default::default(),
+        down: Default::default(),
+        is_for_report: false,
         etcd_cluster: EtcdClusterKind::Main,
         model_caches: Arc::default(),
         on_change: None,

@@ -79,12 +79,17 @@ impl ClusterCache {
     }
 
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
+        let workers = kopsrun_operations::engine::groups::plain_workers(&self.site);
         let looking = async {
             loop {
                 let begin = Instant::now();
                 let ((kube, healing), (overview, certificates)) = tokio::join!(
                     self.read_healing(),
-                    cluster_status::with_certificates(&self.site)
+                    cluster_status::with_certificates(
+                        &self.site,
+                        &workers,
+                        cluster_status::WORKER_LIMIT
+                    )
                 );
                 let (healing, healing_hidden) = match healing {
                     Ok(fleet) => (Some(fleet), None),

@@ -41,7 +41,7 @@ pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, 
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
         let open =
-            slow_hosts::with_notice(&site, context, dashboard::open(&site, &args.role)).await?;
+            slow_hosts::with_notice(&site, context, dashboard::open(&site, &args.role)).await??;
         context.print(&format!(
             "https://127.0.0.1:{port}/   (press Ctrl-C to stop)\ntoken: {}\n",
             open.temporary_account.token.expose()

@@ -42,7 +42,7 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
         let dialer =
-            slow_hosts::with_notice(&site, context, tunnel::open(&site, &args.end)).await?;
+            slow_hosts::with_notice(&site, context, tunnel::open(&site, &args.end)).await??;
         context.print(&format!(
             "forwarding 127.0.0.1:{port}, currently through {}\n",
             dialer.host()

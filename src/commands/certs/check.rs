@@ -41,7 +41,7 @@ pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8,
     }
     block_on(context, async {
         let check = check_certs::check(&site, &args.node, args.set.as_deref());
-        let checked = slow_hosts::with_notice(&site, context, check).await?;
+        let checked = slow_hosts::with_notice(&site, context, check).await??;
         match context.format {
             OutputFormat::Json => {
                 let document = serde_json::to_value(&checked).map_err(CliFailure::internal)?;

@@ -76,7 +76,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
     };
     block_on(context, async {
         let read = list_certs::list(&site, &hosts, &args.paths, limits);
-        let mut listing = slow_hosts::with_notice(&site, context, read).await;
+        let mut listing = slow_hosts::with_notice(&site, context, read).await?;
         let code = if listing.needs_attention() {
             ExitKind::Failed.code()
         } else {

@@ -153,7 +153,7 @@ async fn read_status(
     site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<EtcdStatus, CliFailure> {
-    let status = slow_hosts::with_notice(site, context, status::etcd(site)).await;
+    let status = slow_hosts::with_notice(site, context, status::etcd(site)).await?;
     status.map_err(|error| CliFailure {
         kind: ExitKind::Input,
         ..CliFailure::from(error)

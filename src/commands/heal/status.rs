@@ -101,7 +101,7 @@ fn change(
     let site = fleet.operation.site_or_none(context)?;
     block_on(context, async {
         let healing_store = HealingStateStore {
-            kube: slow_hosts::with_notice(&site, context, kube(&site)).await?,
+            kube: slow_hosts::with_notice(&site, context, kube(&site)).await??,
             namespace: fleet.namespace.clone(),
         };
         if let Some(node) = node {
@@ -223,7 +223,7 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
     let site = args.fleet.operation.site_or_none(context)?;
     let found = block_on(context, async {
         let healing_store = HealingStateStore {
-            kube: slow_hosts::with_notice(&site, context, kube(&site)).await?,
+            kube: slow_hosts::with_notice(&site, context, kube(&site)).await??,
             namespace: args.fleet.namespace.clone(),
         };
         let found = healing_store.fleet().await;

@@ -62,7 +62,7 @@ pub(crate) fn cordon(
         RunMeta::new("", &[], Vec::new()).host
     );
     block_on(context, async {
-        let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await?;
+        let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = kube.nodes().await.map_err(kube_failure)?;
         let chosen: Result<Vec<&str>, _> = args
             .nodes
@@ -88,7 +88,7 @@ pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, Cl
     let labels = parse_labels::labels(&args.labels)?;
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await?;
+        let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = kube.nodes().await.map_err(kube_failure)?;
         let node = node::name(node::require_node(&site, &all, &args.node)?);
         kube.label(node, &labels).await.map_err(kube_failure)?;
@@ -102,7 +102,7 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
     parse_labels::taints(&[], &args.taints)?;
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await?;
+        let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = kube.nodes().await.map_err(kube_failure)?;
         let node = node::require_node(&site, &all, &args.node)?;
         let change = |now: &[_]| parse_labels::taints(now, &args.taints);

@@ -77,7 +77,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
         let set = args.set.as_deref();
         // In the same runtime as the restore: the connections that it opens end with their runtime.
         let fetch = backup_locations::fetch(&site, set, &args.node, &StderrProgress);
-        slow_hosts::with_notice(&site, context, fetch).await?;
+        slow_hosts::with_notice(&site, context, fetch).await??;
         let sources = context.sources(&args.operation.hosts)?;
         let record = run_record::create(
             "restore",

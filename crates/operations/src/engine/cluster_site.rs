@@ -1,6 +1,7 @@
 //! What an operation works with: the inventory, the ways to its hosts, where records and backups lie, and the person.
 
 use crate::engine::StepFailure;
+use crate::engine::host_attempts::{DownHosts, PendingHosts};
 use crate::engine::playbook_path::StepFiles;
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
@@ -8,11 +9,11 @@ use kopsrun_backup::{HostRoles, SetDirectory};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{ChangeObserver, RemoteHost, RemoteHostError};
-use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
+use kopsrun_connection::{ConnectionPool, ConnectionTarget, HostLink, LinkError};
 use kopsrun_language::inventory::Inventory;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 use tracing::Instrument;
 
@@ -70,32 +71,15 @@ pub struct ClusterSite {
     /// The run whose plan the person has agreed to. No other steps are run.
     pub shown_plan: Option<String>,
     pub pending: PendingHosts,
+    pub down: DownHosts,
+    /// Set by [`Self::for_report`].
+    pub is_for_report: bool,
     /// The etcd that is read and changed through its hosts.
     pub etcd_cluster: EtcdClusterKind,
     /// By host. Empty except in [`Self::for_report`].
     pub model_caches: Arc<BTreeMap<String, Arc<OnceCell<MachineModel>>>>,
     /// Set by [`RunContext::new`](crate::engine::RunContext::new), so that the journal has the changes that no step file makes.
     pub on_change: Option<Arc<ChangeObserver>>,
-}
-
-/// The hosts that [`ClusterSite::host`] is connecting to. Clones share them.
-#[derive(Clone, Default)]
-pub struct PendingHosts(Arc<Mutex<Vec<Weak<str>>>>);
-
-impl PendingHosts {
-    /// The host is pending until the result is dropped, so also an attempt that is given up ends.
-    fn add(&self, name: &str) -> Arc<str> {
-        let name = Arc::from(name);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|earlier| earlier.strong_count() > 0);
-        all.push(Arc::downgrade(&name));
-        name
-    }
-
-    pub fn names(&self) -> BTreeSet<Arc<str>> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().filter_map(Weak::upgrade).collect()
-    }
 }
 
 /// The person who decides. Called on a blocking thread.
@@ -142,30 +126,85 @@ impl ClusterSite {
             value: lookups.value,
             escalate: lookups.escalate,
             inventory: Arc::clone(&inventory),
+            // A name may lead to another machine now.
+            down: DownHosts::default(),
             ..self.clone()
         };
         site.request.inventory = inventory;
         site
     }
 
-    /// The same site, where the model of each host is read only once. Nothing that changes a host or waits for one may use it.
+    /// The same site, where each host is tried and its model is read only once, and a silent host is not waited for.
+    /// Nothing that changes a host or waits for one may use it.
     #[must_use]
     pub fn for_report(&self) -> Self {
         let hosts = self.inventory.hosts();
         let caches = hosts.iter().map(|host| (host.to_string(), Arc::default()));
+        let down = DownHosts::default();
+        down.remember();
+        // Each check asks for each host, and to render its variables again would hold up the checks that wait for an answer.
+        let (resolve, targets) = (Arc::clone(&self.target), Mutex::new(BTreeMap::new()));
+        let target = move |host: &str| {
+            let mut targets = targets.lock().unwrap_or_else(PoisonError::into_inner);
+            let target = targets.entry(host.to_owned());
+            target.or_insert_with(|| resolve(host)).clone()
+        };
         Self {
+            target: Arc::new(target),
             model_caches: Arc::new(caches.collect()),
+            down,
+            is_for_report: true,
             ..self.clone()
         }
     }
 
     /// A host of the inventory, connected.
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
+        // Boxed, because it is at the bottom of nearly every future: rustc limits how deep they may be nested.
+        Box::pin(self.connect_host(name, self.is_for_report)).await
+    }
+
+    /// For work that another host can do as well, or that is only shown: a host that is silent ([`HostLink::is_silent`]) is not waited for.
+    pub(crate) async fn host_unless_silent(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
+        Box::pin(self.connect_host(name, true)).await
+    }
+
+    async fn connect_link(&self, link: &HostLink, skips_silent: bool) -> Result<(), LinkError> {
+        if let Some(error) = self.down.find(link.name()) {
+            return Err(error);
+        }
+        let _pending = self.pending.add(link);
+        let (own, down) = (link.clone(), self.down.clone());
+        let attempt = async move {
+            let result = own.connect().await;
+            result.inspect_err(|error| down.note(own.name(), error))
+        };
+        let attempt = attempt.instrument(tracing::debug_span!("connect", host = link.name()));
+        if !skips_silent {
+            return attempt.await;
+        }
+        // The attempt goes on, or others who wait for the same host would begin it again.
+        let error = tokio::select! {
+            biased;
+            Ok(result) = tokio::spawn(attempt) => return result,
+            error = link.wait_for_silence() => error,
+        };
+        // A report gives one reason for each host. An operation that needs the host still waits for it.
+        if self.is_for_report {
+            self.down.note(link.name(), &error);
+        }
+        Err(error)
+    }
+
+    async fn connect_host(
+        &self,
+        name: &str,
+        skips_silent: bool,
+    ) -> Result<RemoteHost, LinkFailure> {
         let target = (self.target)(name).map_err(LinkFailure::Config)?;
-        let _pending = self.pending.add(name);
-        let span = tracing::debug_span!("connect", host = name);
-        let link = self.pool.link(&target).instrument(span).await;
-        let link = link.map_err(LinkFailure::Link)?;
+        let link = self.pool.lazy_link(&target);
+        let connected = self.connect_link(&link, skips_silent).await;
+        connected.map_err(LinkFailure::Link)?;
         Ok(RemoteHost {
             name: name.to_owned(),
             link,

@@ -20,6 +20,16 @@ pub fn workers(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, &WORKERS)
 }
 
+/// With more workers than these, an overview or a plan doesn't ask each of them for what it only shows.
+pub(crate) const FEW_WORKERS: usize = 20;
+
+/// Workers that run neither the control plane nor etcd.
+pub fn plain_workers(site: &ClusterSite) -> Vec<String> {
+    let (mut hosts, servers) = (workers(site), servers(site));
+    hosts.retain(|host| !servers.contains(host));
+    hosts
+}
+
 /// Hosts that are meant to be nodes of either kind, each once.
 pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
     control_plane_hosts(site)

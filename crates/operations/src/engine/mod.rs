@@ -7,6 +7,7 @@ pub mod cluster_site;
 pub mod first_answers;
 pub mod groups;
 pub mod hooks;
+pub mod host_attempts;
 pub mod host_files;
 pub(crate) mod intents;
 pub(crate) mod locks;
@@ -27,8 +28,8 @@ mod wait;
 pub(crate) use operation::Operation;
 pub(crate) use plan::{OperationPlan, PlanEffects, PlanPart};
 pub use run_context::{RunContext, RunMode};
-pub use wait::WaitControl;
 pub(crate) use wait::pause;
+pub use wait::{WaitControl, until_stopped};
 
 use futures::future::LocalBoxFuture;
 use kopsrun_journal::{EventSink, PlannedStep, QuorumTolerance, RunEnd, RunEvent, StepOutcome};

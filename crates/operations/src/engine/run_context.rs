@@ -3,12 +3,15 @@
 use super::StepFailure;
 use super::cluster_site::ClusterSite;
 use super::intents::IntentStore;
+use super::report::{OperationReport, OperationStop};
 use super::tagged_playbook::StepFileRun;
-use super::wait::WaitControl;
+use super::wait::{WaitControl, until_stopped};
 use kopsrun_cluster::ClusterLock;
+use kopsrun_connection::HostLink;
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -50,6 +53,8 @@ impl RunContext {
                 record.emit(change_event(host, task));
             }
         }));
+        // A daemon makes several runs of one site.
+        site.down = Default::default();
         Self {
             site,
             run,
@@ -94,6 +99,34 @@ impl RunContext {
     /// The operator has stopped the run.
     pub(crate) fn check_cancelled(&self) -> Result<(), StepFailure> {
         self.wait().check_cancelled()
+    }
+
+    /// Awaits `work`, which changes no host. Meanwhile a host that is down is tried only once, and silent ones are named.
+    ///
+    /// # Errors
+    /// `work` fails, or the operator stops the run.
+    pub(crate) async fn read_before_steps<T>(
+        &self,
+        work: impl Future<Output = Result<T, OperationStop>>,
+    ) -> Result<T, OperationStop> {
+        let name_silent_hosts = async {
+            let text = loop {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                if let Some(text) = self.site.pending.describe(HostLink::is_silent) {
+                    break text;
+                }
+            };
+            self.inform(None, text);
+            std::future::pending().await
+        };
+        self.site.down.remember();
+        let ended = tokio::select! {
+            ended = until_stopped(&self.stop, work) => ended,
+            never = name_silent_hosts => never,
+        };
+        self.site.down.forget();
+        let stopped = || OperationReport::from_interruption(StepFailure::stopped_by_operator());
+        (ended.filter(|_| !self.stop.is_cancelled())).unwrap_or_else(|| Err(stopped().into()))
     }
 
     /// `file`: a name in `playbooks/`, or the path of the operator's own playbook.

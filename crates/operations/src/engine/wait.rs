@@ -82,6 +82,22 @@ pub(crate) async fn pause(what: &str, time: Duration) {
     control.begin(what).pause(time, "").await.ok();
 }
 
+/// For work that changes no host. None: it was given up, a second after the operator's signal. That second lets a request that takes a
+/// lock or makes a temporary object get its answer, so that the caller can remove it again.
+pub async fn until_stopped<T>(
+    stop: &CancellationToken,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let grace = async {
+        stop.cancelled().await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    };
+    tokio::select! {
+        result = work => Some(result),
+        () = grace => None,
+    }
+}
+
 /// A wait that has begun. Its text leaves the live line when it is dropped.
 pub(crate) struct ActiveWait<'a> {
     control: WaitControl<'a>,

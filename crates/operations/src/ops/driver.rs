@@ -25,11 +25,15 @@ async fn execute_locked<O: Operation>(
     operation: &O,
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {
-    let observe = Box::pin(operation.observe(cx));
-    let facts = observe.instrument(tracing::debug_span!("observe")).await?;
-    let mut plan = operation.plan(cx, &facts)?;
-    let watch = Box::pin(begin_watch(operation, cx, &mut plan)).await?;
-    show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
+    let make_plan = async {
+        let observe = Box::pin(operation.observe(cx));
+        let facts = observe.instrument(tracing::debug_span!("observe")).await?;
+        let mut plan = operation.plan(cx, &facts)?;
+        let watch = Box::pin(begin_watch(operation, cx, &mut plan)).await?;
+        show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
+        Ok((facts, plan, watch))
+    };
+    let (facts, plan, watch) = cx.read_before_steps(Box::pin(make_plan)).await?;
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
             return Ok(operation.report_plan());

@@ -94,7 +94,8 @@ impl OperationRequest {
     pub async fn run(&self, cx: &RunContext) -> std::io::Result<OperationReport> {
         let execute = async {
             overtaken::refuse_closed(&cx.run)?;
-            run_identity::record(&cx.site, &cx.run).await?;
+            let identify = async { Ok(run_identity::record(&cx.site, &cx.run).await?) };
+            cx.read_before_steps(identify).await?;
             self.execute(cx).await
         };
         let span = tracing::debug_span!("operation", command = self.command());

@@ -23,9 +23,10 @@ use kopsrun_cluster::kube::{
 };
 use kopsrun_journal::{EventRecord, RunEnd, RunEvent, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// A dead worker must not hold up the overview. The state of its node says enough.
-const WORKER_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+pub const WORKER_LIMIT: Duration = Duration::from_secs(5);
 /// A backup older than this is reported as old.
 const OLD: SignedDuration = SignedDuration::from_hours(26);
 
@@ -37,6 +38,9 @@ pub struct ClusterOverview {
     pub certificate: Option<ExpiringCertificate>,
     /// How many end within 30 days, or have ended.
     pub certificates_soon: usize,
+    /// How many workers were not asked for their certificates, because there are many.
+    #[serde(default)]
+    pub workers_not_read: usize,
     pub backup: Option<BackupOverview>,
     /// This user's scheduled backups of the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -101,13 +105,26 @@ pub struct RunningOperation {
     pub waits: bool,
 }
 
-/// Look at everything at once. Changes nothing and needs no lock.
-pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
-    with_certificates(&site.for_report()).await.0
+/// Look at everything at once. Changes nothing and needs no lock. Of a big cluster, workers are asked only with `all`.
+pub async fn read_cluster(site: &ClusterSite, all: bool) -> ClusterOverview {
+    let workers = groups::plain_workers(site);
+    let (asked, limit) = match workers.len() {
+        ..=groups::FEW_WORKERS => (workers.as_slice(), WORKER_LIMIT),
+        _ if all => (workers.as_slice(), Duration::MAX),
+        _ => (&[][..], WORKER_LIMIT),
+    };
+    ClusterOverview {
+        workers_not_read: workers.len() - asked.len(),
+        ..with_certificates(site, asked, limit).await.0
+    }
 }
 
-/// The same, and every certificate that was seen.
-pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, CertificateListing) {
+/// The same, and every certificate that was seen. Those of `workers` that take longer than `limit` are left out.
+pub async fn with_certificates(
+    site: &ClusterSite,
+    workers: &[String],
+    limit: Duration,
+) -> (ClusterOverview, CertificateListing) {
     let limits = ExpiryLimits::warn_within(SOON);
     let control_plane_hosts = servers(site);
     let (meant, hosts, kubernetes, etcd, mut listing, of_workers) = tokio::join!(
@@ -116,7 +133,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         kubernetes(site),
         status::etcd(site),
         list_certs::list(site, &control_plane_hosts, &[], limits),
-        list_worker_certificates(site, &control_plane_hosts, limits)
+        list_worker_certificates(site, workers, limit, limits)
     );
     listing.certificates.extend(of_workers);
     listing.sort();
@@ -190,6 +207,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
                 days: line.days,
             }),
         certificates_soon: listing.certificates.iter().filter(soon).count(),
+        workers_not_read: 0,
         kubernetes,
         etcd,
         backup,
@@ -203,16 +221,14 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
 
 async fn list_worker_certificates(
     site: &ClusterSite,
-    servers: &[String],
+    workers: &[String],
+    limit: Duration,
     limits: ExpiryLimits,
 ) -> Vec<CertificateLine> {
-    let workers = groups::workers(site)
-        .into_iter()
-        .filter(|host| !servers.contains(host));
-    let each = workers.map(|host| async move {
-        let hosts = [host];
-        tokio::time::timeout(WORKER_LIMIT, list_certs::list(site, &hosts, &[], limits)).await
-    });
+    let each = Vec::from_iter(workers.iter().map(|host| {
+        let list = list_certs::list(site, std::slice::from_ref(host), &[], limits);
+        tokio::time::timeout(limit, list)
+    }));
     let listings = join_all(each).await.into_iter().flatten();
     listings.flat_map(|listing| listing.certificates).collect()
 }

@@ -13,6 +13,7 @@ use crate::steps::drain::DOWNTIME_HINT;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, KubeError, cordoned_by, is_ready};
 use kopsrun_cluster::machine::ComponentKind;
@@ -35,7 +36,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const CONNECT: Duration = Duration::from_millis(500);
 const OPEN: Duration = Duration::from_secs(20);
 const AT_ONCE: usize = 64;
-const MOST_LINES: usize = 10;
 /// For the plan of a run that begins while Kubernetes is down.
 pub(crate) const NOT_WATCHED: &str =
     "no API server is ready, so nodes and workloads are not checked";
@@ -156,18 +156,22 @@ impl<'a> ClusterWatch<'a> {
             return Ok(());
         }
         let nodes = self.kube.nodes().await?;
-        let each = hosts.iter().map(async |host| {
-            let Some(own) = node::find(site, &nodes, host) else {
-                return Ok(());
-            };
+        let connections = hosts.iter().map(async |host| {
+            let own = node::find(site, &nodes, host)?;
             // A node that is Ready has a machine, and that is worth waiting for.
-            let limit = if is_ready(own) { OPEN } else { CONNECT };
-            match site.host_within(host, limit).await {
-                Some(Ok(remote)) if refuses_new || is_ready(own) => {
-                    own_machine::check_machine(&self.kube, (own, &nodes), &remote).await
-                }
-                Some(Ok(remote)) => own_machine::refuse_other_node(own, &nodes, &remote).await,
-                _ => Ok(()),
+            let remote = if is_ready(own) {
+                site.host(host).await
+            } else {
+                site.host_within(host, CONNECT).await?
+            };
+            Some((own, remote.ok()?))
+        });
+        let machines = join_all(connections).await.into_iter().flatten();
+        let each = machines.map(async |(own, remote)| {
+            if refuses_new || is_ready(own) {
+                own_machine::check_machine(&self.kube, (own, &nodes), &remote).await
+            } else {
+                own_machine::refuse_other_node(own, &nodes, &remote).await
             }
         });
         stream::iter(each).buffered(AT_ONCE).try_collect().await
@@ -368,14 +372,6 @@ pub(crate) async fn report_joined(
 /// The hint is a line of the driver about the cluster's health, which a later operation makes obsolete.
 pub(crate) fn is_about_health(hint: &str) -> bool {
     [NOT_COMPARED, STILL_DOWN].contains(&hint) || hint.contains(" pods Ready: ")
-}
-
-pub(crate) fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
-    let more = lines.len().saturating_sub(MOST_LINES);
-    lines.truncate(MOST_LINES);
-    lines
-        .into_iter()
-        .chain((more > 0).then(|| format!("and {more} more")))
 }
 
 /// Waits until these workloads are as Ready as before the run's first change. `otherwise`: what follows if they aren't, as a clause.

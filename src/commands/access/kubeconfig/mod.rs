@@ -53,10 +53,10 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
     block_on(context, async {
         let server = match &args.server {
             Some(server) => server.clone(),
-            None => slow_hosts::with_notice(&site, context, tunnel::server(&site)).await?,
+            None => slow_hosts::with_notice(&site, context, tunnel::server(&site)).await??,
         };
         let text =
-            slow_hosts::with_notice(&site, context, tunnel::kubeconfig(&site, &server)).await?;
+            slow_hosts::with_notice(&site, context, tunnel::kubeconfig(&site, &server)).await??;
         let file = file.map(|file| context.path(file));
         let (text, name) = add_to_file(&text, &guess_name(&site), file.as_deref())?;
         match file {

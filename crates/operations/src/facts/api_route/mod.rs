@@ -32,6 +32,8 @@ pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 
 /// For a host to connect, and again to answer, where its route is only shown.
 const PATIENCE: Duration = Duration::from_secs(4);
+/// How many workers of a big cluster are asked then.
+const SAMPLES: usize = 3;
 
 /// What one node knows.
 #[derive(Clone)]
@@ -220,24 +222,44 @@ pub(crate) async fn read_all(
     (read.into_iter().flatten().collect(), closed)
 }
 
-/// Only for people to read, so hosts that are slow are left out.
-async fn read_quickly(site: &ClusterSite) -> Vec<NodeRoute> {
-    let hosts = groups::planes_and_workers(site);
+/// Only for people to read, so hosts that are slow are left out, and most workers of a big cluster. Also says how many those are.
+async fn read_quickly(site: &ClusterSite) -> (Vec<NodeRoute>, Option<String>) {
+    let (mut hosts, workers) = (
+        groups::planes_and_workers(site),
+        groups::plain_workers(site),
+    );
+    let mut left_out = None;
+    if workers.len() > groups::FEW_WORKERS {
+        for worker in &workers[SAMPLES..] {
+            hosts.remove(worker);
+        }
+        left_out = Some(format!(
+            "API endpoint of {} more workers: not read; to check all nodes: kopsrun doctor",
+            workers.len() - SAMPLES
+        ));
+    }
     let read = hosts.iter().map(|host| async move {
-        let remote = site.host_within(host, PATIENCE).await?.ok()?;
+        let connect = site
+            .pool
+            .limit_time(PATIENCE, site.host_unless_silent(host));
+        let remote = connect.await?.ok()?;
         tokio::time::timeout(PATIENCE, NodeRoute::read(remote))
             .await
             .ok()?
             .ok()
     });
-    join_all(read).await.into_iter().flatten().collect()
+    (
+        join_all(read).await.into_iter().flatten().collect(),
+        left_out,
+    )
 }
 
 /// How nodes reach the API server, and how their balancers differ from the control plane.
 pub async fn summary(site: &ClusterSite) -> Vec<String> {
-    let (routes, control_plane_hosts) =
-        (read_quickly(site).await, groups::control_plane_hosts(site));
+    let (routes, left_out) = read_quickly(site).await;
+    let control_plane_hosts = groups::control_plane_hosts(site);
     let mut lines = describe(site, &routes);
+    lines.extend(left_out);
     let problems: BTreeMap<String, &String> = routes
         .iter()
         .filter_map(|route| {
@@ -257,7 +279,11 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
 
 /// How nodes reach the API server, for every plan.
 pub(crate) async fn plan_notes(site: &ClusterSite) -> Vec<String> {
-    describe(site, &read_quickly(site).await)
+    let (routes, left_out) = read_quickly(site).await;
+    describe(site, &routes)
+        .into_iter()
+        .chain(left_out)
+        .collect()
 }
 
 /// A line for each way that nodes take.

@@ -6,6 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_files::fetch;
 use crate::facts::machine::read_named_files;
+use crate::wording::list_some;
 use futures::future::join_all;
 use jiff::SignedDuration;
 use jiff::Timestamp;
@@ -93,7 +94,13 @@ impl CertificateListing {
 pub fn describe_unread(unread: &[(String, String)]) -> Vec<String> {
     let causes = group_by_cause(unread.iter().map(|(node, why)| (&**node, &**why))).into_iter();
     causes
-        .map(|cause| format!("{} can't be read: {}", cause.hosts.join(", "), cause.reason))
+        .map(|cause| {
+            format!(
+                "{} can't be read: {}",
+                list_some(&cause.hosts),
+                cause.reason
+            )
+        })
         .collect()
 }
 

@@ -101,7 +101,13 @@ pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure>
             ..ApplyOptions::default()
         };
         let kube = node::open(site).await?;
-        let facts = collect_facts::read_cluster(site, &kube, (&spec, &options), None).await?;
+        let facts = Box::pin(collect_facts::read_cluster(
+            site,
+            &kube,
+            (&spec, &options),
+            None,
+        ))
+        .await?;
         return Ok(compare::compare(&facts));
     }
     Ok(ClusterDrift::without_cluster(spec.hosts()))

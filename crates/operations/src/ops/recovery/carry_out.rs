@@ -18,6 +18,7 @@ use crate::ops::update_etcd_servers::EtcdServersOptions;
 use crate::steps::members::MemberChange;
 use crate::steps::{drain, outcome, supervise};
 use futures::future::try_join_all;
+use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunState};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,7 +64,8 @@ impl RecoverOptions {
                 RecoveryAction::FromSurvivor(self.from.clone())
             } else {
                 cx.progress("reading the etcd hosts".to_owned());
-                let plan = Box::pin(assess(&cx.site, &self.fenced)).await?;
+                let assessment = async { Ok(Box::pin(assess(&cx.site, &self.fenced)).await?) };
+                let plan = cx.read_before_steps(assessment).await?;
                 show_assessment(cx, &plan)?;
                 match plan.actions.first() {
                     Some(action) => action.clone(),
@@ -298,7 +300,7 @@ async fn report_end(
     };
     if problems.is_empty() {
         return OperationReport::done(format!("nothing is left to recover{unchanged}"))
-            .hints(outcome::shorten_list(short))
+            .hints(shorten_list(short))
             .hint("to check certificates, disks and backups too: kopsrun doctor");
     }
     let why = format!("the cluster is not whole, and the rest needs you{unchanged}");

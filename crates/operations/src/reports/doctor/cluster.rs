@@ -19,7 +19,7 @@ use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{MemberHealth, ObservedMember};
-use kopsrun_language::inventory::HostName;
+use std::collections::{BTreeMap, BTreeSet};
 
 const RECOVER: &str = "recover with the least data loss: kopsrun recover";
 
@@ -251,19 +251,27 @@ fn nodes_of(
     let mut findings = Vec::new();
     let server = ReleaseVersion::parse(&kubernetes.version);
     let hosts = site.inventory.hosts();
+    let addresses = BTreeMap::from_iter(
+        hosts
+            .iter()
+            .map(|host| (&**host, node::address(site, host))),
+    );
+    let by_address = addresses.iter().rev();
+    let by_address =
+        BTreeMap::from_iter(by_address.filter_map(|(host, at)| Some((at.as_ref()?, *host))));
+    let lines = certificates.certificates.iter();
+    let locked_out = lines.filter(|line| line.locks_kubelet_out());
+    let locked_out = BTreeSet::from_iter(locked_out.map(|line| line.node.as_str()));
     for node in &kubernetes.nodes {
         // Other verbs want the name that the inventory has for it.
-        let is_it = |host: &&HostName| {
-            node.name == ***host || node::address(site, host).as_ref() == Some(&node.address)
+        let name = match by_address.get(&node.address) {
+            Some(host) if !addresses.contains_key(node.name.as_str()) => *host,
+            _ => node.name.as_str(),
         };
-        let host = hosts.iter().find(is_it);
-        let name = host.map_or(node.name.as_str(), |host| &**host);
         let finding = |state, message: String| DoctorFinding::new(name, "node", state, message);
-        let mut lines = certificates.certificates.iter();
-        let is_locked_out = lines.any(|line| line.node == name && line.locks_kubelet_out());
         match node.ready.as_str() {
             "True" => {}
-            _ if is_locked_out => findings.push(
+            _ if locked_out.contains(name) => findings.push(
                 finding(FindingState::Bad, "the kubelet has stopped reporting: its client certificate has expired".to_owned())
                     .advise(renew_kubelet_hint(name)),
             ),
@@ -302,10 +310,11 @@ fn nodes_of(
             findings.push(finding(FindingState::Bad, message).advise(to));
         }
     }
+    let node_names = BTreeSet::from_iter(kubernetes.nodes.iter().map(|node| &node.name));
+    let node_addresses = BTreeSet::from_iter(kubernetes.nodes.iter().map(|node| &node.address));
     for host in groups::workers(site) {
-        let address = node::address(site, &host);
-        let mut all = kubernetes.nodes.iter();
-        if !all.any(|node| node.name == host || Some(&node.address) == address.as_ref()) {
+        let address = addresses.get(host.as_str()).and_then(Option::as_ref);
+        if !node_names.contains(&host) && !address.is_some_and(|at| node_addresses.contains(at)) {
             findings.push(
                 DoctorFinding::new(
                     &host,

@@ -23,6 +23,7 @@ pub use layout::LAYOUT;
 use machine::MachineReadings;
 use serde::Serialize;
 use serde_json::json;
+use std::time::Duration;
 
 /// How a thing stands, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -104,9 +105,10 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             .iter()
             .map(|host| api::readiness(site, host)),
     );
+    let workers = groups::plain_workers(site);
     let (machines, (overview, certificates), servers, (routes, _)) = tokio::join!(
         machines,
-        cluster_status::with_certificates(site),
+        cluster_status::with_certificates(site, &workers, Duration::MAX),
         servers,
         api_route::read_all(site, None)
     );

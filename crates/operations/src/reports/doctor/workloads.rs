@@ -8,10 +8,11 @@ use crate::facts::node::{self, own_machine};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
 use crate::facts::{control_plane, controllers};
-use crate::steps::{outcome, update_apiservers};
+use crate::steps::update_apiservers;
 use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_journal::NullSink;
@@ -126,7 +127,7 @@ async fn check_pods(kube: &KubeClient, nodes: &[Node]) -> Result<Vec<DoctorFindi
     let stalled = stalled.into_iter().map(controllers::describe_stalled);
     let mut findings =
         Vec::from_iter(stalled.map(|why| DoctorFinding::from_failure(CLUSTER, "controller", why)));
-    let short = outcome::shorten_list(workloads.find_short().into_values().collect());
+    let short = shorten_list(workloads.find_short().into_values().collect());
     findings.extend(short.map(|line| {
         DoctorFinding::new(CLUSTER, "workloads", FindingState::Warning, line)
             .advise("see why: kubectl get events -A --field-selector type=Warning")

@@ -11,7 +11,7 @@ use crate::facts::template::node_system::ProgramCheck;
 use crate::facts::template::template_node::TemplateNode;
 use futures::future::join_all;
 use kopsrun_cluster::kube::{Node, is_ready};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 pub(super) struct ChosenTemplate {
     pub(super) template: TemplateNode,
@@ -62,11 +62,19 @@ pub(super) async fn choose_template(
     };
     let architecture = copied_architecture(site, hosts).await?;
     let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
-    let read_one = async |host: &String, node: &Node| {
+    let connect = async |host: &String, node: &Node, is_patient: bool| {
         // Its kubelet may be silent only because it asks the API server that has died.
         if !(is_ready(node) || plane && node::api::answers(site, host).await) {
             return Err(StepFailure::new("the node is NotReady"));
         }
+        if is_patient {
+            site.host(host).await?;
+        } else {
+            site.host_unless_silent(host).await?;
+        }
+        Ok(())
+    };
+    let read_one = async |host: &String, node: &Node| {
         let peer = diff::read_host(site, host, node, plane, ProgramCheck::Checksum).await?;
         match &architecture {
             Some(wanted) if *wanted != peer.system.architecture => Err(StepFailure::new(format!(
@@ -76,8 +84,12 @@ pub(super) async fn choose_template(
         }
     };
     for (candidates, is_alike) in [(&alike, true), (&others, false)] {
-        let mut rest = candidates.as_slice();
-        while !rest.is_empty() && read.len() < compare_nodes::READ {
+        // Where each node counts for the comparison, a slow one is waited for.
+        let is_patient = candidates.len() <= compare_nodes::READ;
+        let mut rest =
+            (candidates.iter()).filter_map(|host| Some((host, node::find(site, all, host)?)));
+        let (mut answering, mut failures) = (VecDeque::new(), 0usize);
+        while read.len() < compare_nodes::READ {
             // Nodes of the other role can only confirm programs.
             if !is_alike && choose(&read).is_some_and(|choice| choice.programs.is_empty()) {
                 break;
@@ -87,25 +99,36 @@ pub(super) async fn choose_template(
             } else {
                 1
             };
-            let batch;
-            (batch, rest) = rest.split_at(count.min(rest.len()));
-            let batch = Vec::from_iter(
-                batch
-                    .iter()
-                    .filter_map(|host| Some((host, node::find(site, all, host)?))),
-            );
+            if answering.is_empty() {
+                // One dead host brings one more login. Thousands are passed in four rounds.
+                let batch =
+                    Vec::from_iter(rest.by_ref().take(count.max(failures.saturating_pow(3))));
+                if batch.is_empty() {
+                    break;
+                }
+                let attempts = Vec::from_iter(
+                    batch
+                        .iter()
+                        .map(|(host, node)| connect(host, node, is_patient)),
+                );
+                let results = join_all(attempts).await;
+                for ((host, node), result) in batch.into_iter().zip(results) {
+                    match result {
+                        Ok(()) => answering.push_back((host, node)),
+                        Err(why) => {
+                            // A node that is NotReady has cost no time.
+                            failures += usize::from(is_ready(node));
+                            closed.push((host.clone(), why));
+                        }
+                    }
+                }
+            }
+            let batch = Vec::from_iter(answering.drain(..count.min(answering.len())));
             let reads = Vec::from_iter(batch.iter().map(|(host, node)| read_one(host, node)));
-            let results = join_all(reads).await;
-            for ((host, _), result) in batch.iter().zip(results) {
+            for ((host, _), result) in batch.iter().zip(join_all(reads).await) {
                 match result {
                     Ok(peer) => read.push(peer),
-                    Err(why) => {
-                        closed.push(format!(
-                            "{host}: {}",
-                            why.message.trim_start_matches(&format!("{host}: "))
-                        ));
-                        closed.extend(why.hints);
-                    }
+                    Err(why) => closed.push(((*host).clone(), why)),
                 }
             }
         }
@@ -131,7 +154,7 @@ pub(super) async fn choose_template(
     let failure = StepFailure::new(format!(
         "no healthy {kind} is available as a template for the new node"
     ));
-    Err(closed.into_iter().fold(failure, StepFailure::hint))
+    Err(failure.with_causes(&closed))
 }
 
 /// Of the new machines that get the programs of a node. Those that can't be reached are refused later.
