@@ -5,7 +5,8 @@ use super::failure::{CliFailure, ExitKind};
 use super::live_output;
 use super::runtime;
 use super::shared_args::{OutputFormat, RecordArgs};
-use crate::journal::{EventObserver, RecordedRun, RunError, RunMeta};
+use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta};
+use crate::operations::engine::{StepFailure, until_stopped};
 use crate::output::text::TextRenderer;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -49,6 +50,24 @@ pub(crate) fn unwritable(error: io::Error) -> CliFailure {
         ExitKind::Broken,
         format!("the run record can't be written: {error}"),
     )
+}
+
+/// For a run that has no steps, and leaves nothing when it is given up.
+pub(crate) async fn stop_at_signal<T>(
+    context: &CommandContext,
+    work: impl Future<Output = Result<T, StepFailure>>,
+) -> Result<T, StepFailure> {
+    let ended = until_stopped(&context.cancel, work).await;
+    ended.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
+}
+
+/// The end and the exit code of such a run.
+pub(crate) fn classify_failure(why: &StepFailure) -> (RunEnd, u8) {
+    if *why == StepFailure::stopped_by_operator() {
+        (RunEnd::Interrupted, ExitKind::Interrupted.code())
+    } else {
+        (RunEnd::Failed, ExitKind::Failed.code())
+    }
 }
 
 /// The user of this machine, as far as the environment tells: also who SSH logs in as where nothing else is named.

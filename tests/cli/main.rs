@@ -25,6 +25,7 @@ mod play;
 mod play_flow;
 mod settings;
 mod shellcheck;
+mod silent_hosts;
 mod step_files;
 mod stored;
 mod stores;

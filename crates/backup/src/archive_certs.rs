@@ -4,10 +4,12 @@ use super::archive;
 use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
-use super::manifest::{EtcdFileList, MissingNode, NodeArchive, SetGap, SetManifest};
+use super::manifest::{
+    EtcdFileList, MissingNode, NodeArchive, SetGap, SetManifest, describe_missing,
+};
 use super::seal::pack_set;
 use crate::{RolesOfHosts, SetDirectory};
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use kopsrun_cluster::machine::layout::{KUBEADM_PKI, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI};
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
@@ -27,6 +29,9 @@ pub const PATHS: &[&str] = &[
     KUBESPRAY_ETCD_PKI,
     "/usr/local/share/ca-certificates",
 ];
+
+/// Each archive that is being written is an open file.
+const ARCHIVES_AT_ONCE: usize = 64;
 
 /// Maps a node's name to its etcd files, and to a message for each configured file that can't be read.
 pub type EtcdFilesOfNodes = BTreeMap<String, (EtcdFileList, Vec<String>)>;
@@ -115,7 +120,7 @@ pub(super) async fn archive_all(
     roles: &RolesOfHosts<'_>,
     sink: &dyn EventSink,
 ) -> (Vec<NodeArchive>, Vec<MissingNode>) {
-    let read = join_all(nodes.into_iter().map(|(node, remote)| async move {
+    let each = Vec::from_iter(nodes.into_iter().map(|(node, remote)| async move {
         let mut paths = paths_of(&node);
         let etcd_files = etcd
             .get(&node)
@@ -136,8 +141,11 @@ pub(super) async fn archive_all(
                 ..archive
             }),
         )
-    }))
-    .await;
+    }));
+    let read: Vec<_> = stream::iter(each)
+        .buffered(ARCHIVES_AT_ONCE)
+        .collect()
+        .await;
     let (mut archives, mut missing) = (Vec::new(), Vec::new());
     for (node, result) in read {
         match result {
@@ -147,14 +155,16 @@ pub(super) async fn archive_all(
             }),
             Err(error) => {
                 let reason = error.to_string();
-                sink.emit(RunEvent::Note {
-                    level: MessageLevel::Error,
-                    text: format!("not in the backup: {reason}"),
-                    host: Some(node.clone()),
-                });
                 missing.push(MissingNode { node, reason });
             }
         }
+    }
+    for cause in describe_missing(&missing) {
+        sink.emit(RunEvent::Note {
+            level: MessageLevel::Error,
+            text: format!("not in the backup: {cause}"),
+            host: None,
+        });
     }
     (archives, missing)
 }

@@ -1,6 +1,6 @@
 //! The errors of backup operations.
 
-use super::manifest::MissingNode;
+use super::manifest::{MissingNode, describe_missing};
 use super::store::BackupStore;
 use kopsrun_cluster::{RemoteHostError, SnapshotError};
 use std::io;
@@ -13,7 +13,7 @@ pub enum BackupError {
     #[error("{path}: {reason}")]
     Damaged { path: PathBuf, reason: String },
     /// Nothing was archived: no node could be read.
-    #[error("no node could be backed up: {}", .0.iter().map(|m| format!("{} ({})", m.node, m.reason)).collect::<Vec<_>>().join(", "))]
+    #[error("no node could be backed up: {}", describe_missing(.0).join("; "))]
     Nothing(Vec<MissingNode>),
     /// No set matches. `wanted` describes the search, and `sets` are the names of the existing sets.
     #[error("there is no backup set{wanted}")]

@@ -12,6 +12,7 @@ use super::seal::pack_set;
 use super::set_gaps::{find_gaps, list_named_files};
 use super::snapshot::{SnapshotMember, snapshot_into};
 use crate::{ControlPlaneArchive, RolesOfHosts, SetDirectory};
+use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
 use kopsrun_cluster::machine::layout::API_SERVER_MANIFEST;
 use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
@@ -41,12 +42,20 @@ pub struct FullBackup<'a> {
     /// The part of `paths` that a worker is asked for.
     pub worker_paths: &'a [String],
     pub roles: &'a RolesOfHosts<'a>,
+    /// The hosts of the control plane and of etcd.
+    pub servers: NodeSources,
+    /// All other hosts. The snapshot is taken meanwhile.
+    pub workers: LocalBoxFuture<'a, NodeSources>,
+    pub kube_system_uid: Option<String>,
+    pub seal: &'a SetEncryption,
+}
+
+/// What the archives of some nodes are made of.
+pub struct NodeSources {
     /// Each node's connection, or the reason why it is unreachable.
     pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     pub etcd_files: EtcdFilesOfNodes,
     pub added: AddedFiles,
-    pub kube_system_uid: Option<String>,
-    pub seal: &'a SetEncryption,
 }
 
 /// Takes a complete set under `root`. The set appears only after all files were read back and compared. Its manifest names the nodes that
@@ -62,8 +71,12 @@ pub async fn take(
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "cluster", taken)?;
     let IncompleteSet { set, part, .. } = &made;
-    // The nodes are archived first, so that the snapshot is at least as new as their files.
-    let api_servers = list_named_files(&what.nodes, what.roles, what.paths).await;
+    let NodeSources {
+        nodes: servers,
+        mut etcd_files,
+        mut added,
+    } = what.servers;
+    let api_servers = list_named_files(&servers, what.roles, what.paths).await;
     let paths_of = |node: &str| {
         let named = api_servers
             .get(node)
@@ -72,22 +85,43 @@ pub async fn take(
         let extra = named
             .filter(|named| named.extra)
             .map(|named| named.file.to_string());
-        let usual = if (what.roles)(node).is_worker() {
-            what.worker_paths
-        } else {
-            what.paths
-        };
-        usual.iter().cloned().chain(extra).collect()
+        what.paths.iter().cloned().chain(extra).collect()
     };
-    let (mut nodes, missing) = archive_all(
-        part,
-        &paths_of,
-        &what.etcd_files,
-        what.nodes,
-        what.roles,
-        sink,
-    )
-    .await;
+    // The servers are archived first, so that the snapshot is at least as new as their files.
+    let of_servers = async {
+        let archived = archive_all(part, &paths_of, &etcd_files, servers, what.roles, sink).await;
+        let snapshot = match what.origin {
+            SnapshotSource::Member { etcd, source } => {
+                snapshot_into(part, etcd, source, sink).await?
+            }
+            SnapshotSource::File {
+                path,
+                snapshot_manifest: manifest,
+            } => {
+                let place = part.entry(&manifest.file);
+                fs::rename(path, &place).map_err(BackupError::io(&place))?;
+                *manifest
+            }
+        };
+        Ok::<_, BackupError>((archived, snapshot))
+    };
+    let worker_paths = what.worker_paths;
+    let of_workers = async {
+        let NodeSources {
+            nodes,
+            etcd_files,
+            added,
+        } = what.workers.await;
+        let paths_of = |_: &str| worker_paths.to_vec();
+        let archived = archive_all(part, &paths_of, &etcd_files, nodes, what.roles, sink).await;
+        Ok((archived, etcd_files, added))
+    };
+    let (((mut nodes, mut missing), snapshot), (archived, more_etcd_files, more_added)) =
+        tokio::try_join!(of_servers, of_workers)?;
+    nodes.extend(archived.0);
+    missing.extend(archived.1);
+    etcd_files.extend(more_etcd_files);
+    added.extend(more_added);
     for node in &mut nodes {
         if let Some(named) = api_servers.get(&node.node) {
             node.named_files.clone_from(&named.entries);
@@ -96,18 +130,7 @@ pub async fn take(
     if nodes.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
-    add_files(part, &mut nodes, &what.added)?;
-    let snapshot = match what.origin {
-        SnapshotSource::Member { etcd, source } => snapshot_into(part, etcd, source, sink).await?,
-        SnapshotSource::File {
-            path,
-            snapshot_manifest: manifest,
-        } => {
-            let place = part.entry(&manifest.file);
-            fs::rename(path, &place).map_err(BackupError::io(&place))?;
-            *manifest
-        }
-    };
+    add_files(part, &mut nodes, &added)?;
     let authorities = authorities(&nodes).unwrap_or_else(|why| {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
@@ -136,7 +159,7 @@ pub async fn take(
     manifest.gaps = find_gaps(part, &manifest, &api_servers).await?;
     manifest
         .gaps
-        .extend(find_etcd_gaps(&manifest.nodes, &what.etcd_files));
+        .extend(find_etcd_gaps(&manifest.nodes, &etcd_files));
     warn_of_gaps(&manifest.gaps, sink);
     manifest = pack_set(&made, manifest, what.seal).await?;
     made.finish(manifest)

@@ -62,7 +62,7 @@ pub use backup_set::{
 pub use encryption::{DecryptionKeys, PublicKey, SetEncryption};
 pub use error::BackupError;
 pub use fingerprint::{ClusterFingerprint, FingerprintMatch};
-pub use full_backup::{FullBackup, SnapshotSource, take as take_complete};
+pub use full_backup::{FullBackup, NodeSources, SnapshotSource, take as take_complete};
 pub use key_directory::KeyDirectory;
 pub use known_clusters::{KnownCluster, KnownClusters};
 pub use kopsrun_cluster::machine::ComponentConfig;

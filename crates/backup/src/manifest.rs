@@ -191,6 +191,12 @@ pub struct MissingNode {
     pub reason: String,
 }
 
+/// A line for each reason, with its nodes.
+pub fn describe_missing(missing: &[MissingNode]) -> Vec<String> {
+    let failures = Vec::from_iter(missing.iter().map(|one| (one.node.clone(), &one.reason)));
+    kopsrun_cluster::common_cause::describe_causes(&failures)
+}
+
 /// The archive of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeArchive {

@@ -7,6 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::tools::backup;
 use crate::operations::wording::count_of;
@@ -50,6 +51,8 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     let hosts = hosts(&site, &args.operation)?;
     let key = args.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup create", &args.operation, context)?;
+    // One command, one timeout for each host that is down.
+    site.down.remember();
     block_on(context, async {
         let replaces_key = matches!(key, KeyChoice::New(_))
             && !context.interactive
@@ -62,10 +65,8 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             };
             backup::create(&site, &what, &record).await
         };
-        let code = finish(&record, &site.places(), taken.await, |set| {
-            sentence(set, &key)
-        })
-        .await?;
+        let taken = run_record::stop_at_signal(context, taken).await;
+        let code = finish(&record, &site.places(), taken, |set| sentence(set, &key)).await?;
         if code == 0 && replaces_key {
             let file = context.backup_key().identity_file();
             let why = format!(

@@ -109,7 +109,8 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
         let taken = async {
             backup_certs::take(&site, &hosts, &paths, &key.encryption(&record)?, &record).await
         };
-        finish(&record, &site.places(), taken.await, |set| {
+        let taken = run_record::stop_at_signal(context, taken).await;
+        finish(&record, &site.places(), taken, |set| {
             format!(
                 "{}, {}, in {}",
                 count_of(set.manifest.nodes.len(), "node"),
@@ -177,10 +178,7 @@ async fn finish(
                 let plain = if is_plain { " --plain" } else { "" };
                 next.push(format!("kopsrun backup copy {}{plain}", set.manifest.set));
             }
-            let missing = set.manifest.missing.iter();
-            let missing: Vec<_> = missing
-                .map(|m| format!("{}: {}", m.node, m.reason))
-                .collect();
+            let missing = backup::manifest::describe_missing(&set.manifest.missing);
             let mut message = match missing.as_slice() {
                 [] => sentence(set),
                 missing => format!(
@@ -215,11 +213,8 @@ async fn finish(
         }
         Err(error) => {
             next.clone_from(&error.hints);
-            (
-                RunEnd::Failed,
-                ExitKind::Failed.code(),
-                error.message.clone(),
-            )
+            let (end, exit_code) = run_record::classify_failure(error);
+            (end, exit_code, error.message.clone())
         }
     };
     let finished = RunEvent::RunFinished {

@@ -4,7 +4,7 @@ use crate::backup::BackupSet;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
-use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::journal::{EventSink, RunEnd, RunEvent};
@@ -48,12 +48,13 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
         context,
     )?;
     block_on(context, async {
-        let taken = async { snapshot::take(&site, &key.encryption(&run)?, &run).await }.await;
+        let taken = async { snapshot::take(&site, &key.encryption(&run)?, &run).await };
+        let taken = run_record::stop_at_signal(context, taken).await;
         let (end, exit_code, message, next) = match &taken {
             Ok(set) => (RunEnd::Done, 0, sentence(set, &key), Vec::new()),
             Err(why) => {
-                let (message, hints) = (why.message.clone(), why.hints.clone());
-                (RunEnd::Failed, ExitKind::Failed.code(), message, hints)
+                let (end, exit_code) = run_record::classify_failure(why);
+                (end, exit_code, why.message.clone(), why.hints.clone())
             }
         };
         run.emit_synced(RunEvent::RunFinished {

@@ -20,7 +20,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::etcd_files;
 use crate::facts::cluster_identity;
 use futures::future::join_all;
-use kopsrun_backup::{BackupSet, FullBackup, SetEncryption, SnapshotSource};
+use kopsrun_backup::{BackupSet, FullBackup, NodeSources, SetEncryption, SnapshotSource};
 use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS};
 use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
@@ -60,22 +60,10 @@ pub(crate) async fn take_set(
     kube_system_uid: Option<String>,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
-    let connected = join_all(what.hosts.iter().map(|host| site.host(host))).await;
-    let remotes = Vec::from_iter(connected.iter().flatten());
+    let roles = site.roles();
+    let (workers, servers): (Vec<&String>, Vec<&String>) =
+        what.hosts.iter().partition(|host| roles(host).is_worker());
     let is_serving = matches!(origin, SnapshotSource::Member { .. });
-    let added = record::collect_files(site, &remotes, is_serving, sink).await;
-    let etcd_files = etcd_files::list_for_backup(site, &remotes, true).await;
-    let nodes = what
-        .hosts
-        .iter()
-        .cloned()
-        .zip(connected.into_iter().map(|result| {
-            result.map_err(|why| {
-                let StepFailure { message, hints } = why.into();
-                RemoteHostError { message, hints }
-            })
-        }))
-        .collect();
     let usual = kopsrun_backup::PATHS
         .iter()
         .chain(NODE_SETTINGS)
@@ -90,12 +78,34 @@ pub(crate) async fn take_set(
         origin,
         paths: &paths,
         worker_paths: &worker_paths,
-        roles: &site.roles(),
-        nodes,
-        etcd_files,
-        added,
+        roles: &roles,
+        servers: read_sources(site, &servers, is_serving, sink).await,
+        workers: Box::pin(read_sources(site, &workers, is_serving, sink)),
         kube_system_uid,
         seal: &what.seal,
     };
     Ok(kopsrun_backup::take_complete(&site.backups, complete, sink).await?)
+}
+
+async fn read_sources(
+    site: &ClusterSite,
+    hosts: &[&String],
+    is_serving: bool,
+    sink: &dyn EventSink,
+) -> NodeSources {
+    let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
+    let remotes = Vec::from_iter(connected.iter().flatten());
+    let added = record::collect_files(site, &remotes, is_serving, sink).await;
+    let etcd_files = etcd_files::list_for_backup(site, &remotes, true).await;
+    let connected = connected.into_iter().map(|result| {
+        result.map_err(|why| {
+            let StepFailure { message, hints } = why.into();
+            RemoteHostError { message, hints }
+        })
+    });
+    NodeSources {
+        nodes: hosts.iter().copied().cloned().zip(connected).collect(),
+        etcd_files,
+        added,
+    }
 }

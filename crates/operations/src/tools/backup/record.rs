@@ -116,7 +116,8 @@ pub(crate) async fn collect_files(
             Err(why) => warn(&format!("the packages of {}", remote.name), &why.message),
         }
     }
-    if files.is_empty() {
+    let planes = groups::control_plane_hosts(site);
+    if !planes.iter().any(|plane| files.contains_key(plane)) {
         return files;
     }
     let mut shared = Vec::new();
@@ -137,7 +138,7 @@ pub(crate) async fn collect_files(
             Err(error) => warn(&path.display().to_string(), &error.to_string()),
         }
     }
-    for plane in groups::control_plane_hosts(site) {
+    for plane in planes {
         if let Some(own) = files.get_mut(&plane) {
             own.extend(shared.iter().cloned());
         }
