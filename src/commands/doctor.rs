@@ -68,7 +68,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// In at most [`MOST_LINES`]. Each check gives up lines before any check is left out, and the worst ones stay.
+/// In at most [`MOST_LINES`]. Hints go before problems do, and each check gives up lines before any check is left out.
 fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     let mut report = draw(findings, false);
     if report.lines.len() <= MOST_LINES {
@@ -79,8 +79,10 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     head.line(LineTone::Dim, "not everything is shown; to see it: --all");
     head.gap();
     let room = MOST_LINES.saturating_sub(head.lines.len());
-    for most in [5, 3, 2, 1] {
-        report = draw_checks(findings, false, most);
+    let problems = findings.iter().filter(|one| one.state > FindingState::Fine);
+    let problems = Vec::from_iter(problems.cloned());
+    for most in [(10, 3), (10, 1), (10, 0), (3, 0), (1, 0)] {
+        report = draw_checks(&problems, false, most);
         if report.lines.len() <= room {
             break;
         }
@@ -90,14 +92,18 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
 }
 
 fn draw(findings: &[DoctorFinding], with_passed: bool) -> ReportText {
-    let mut report = draw_checks(findings, with_passed, usize::MAX);
+    let mut report = draw_checks(findings, with_passed, (usize::MAX, usize::MAX));
     report.gap();
     report.line(LineTone::Plain, &summarize(findings));
     report
 }
 
-/// Each cause once, with all hosts that have it and its advice below it. `most`: of the causes and of the hints of one check.
-fn draw_checks(findings: &[DoctorFinding], with_passed: bool, most: usize) -> ReportText {
+/// Each cause once, with all hosts that have it and its advice below it. The limits are for one check.
+fn draw_checks(
+    findings: &[DoctorFinding],
+    with_passed: bool,
+    (most_causes, most_hints): (usize, usize),
+) -> ReportText {
     let mut checks: IndexMap<(&str, bool, FindingState), Vec<&DoctorFinding>> = IndexMap::new();
     for finding in findings {
         if with_passed || finding.state > FindingState::Fine || finding.what == doctor::LAYOUT {
@@ -121,9 +127,9 @@ fn draw_checks(findings: &[DoctorFinding], with_passed: bool, most: usize) -> Re
         };
         let mut causes = group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.message)));
         let mut more = Vec::new();
-        if causes.len() > most {
+        if causes.len() > most_causes {
             causes.sort_by_key(|cause| std::cmp::Reverse(cause.hosts.len()));
-            more = causes.split_off(most);
+            more = causes.split_off(most_causes);
         }
         let texts = causes.into_iter().map(|cause| {
             if is_of_cluster {
@@ -140,7 +146,7 @@ fn draw_checks(findings: &[DoctorFinding], with_passed: bool, most: usize) -> Re
             report.paragraph(lead, LineTone::Plain, &text);
         }
         let hints = merge_hints(same_check.iter().flat_map(|finding| &finding.advice));
-        for hint in hints.into_iter().take(most) {
+        for hint in hints.into_iter().take(most_hints) {
             let lead = format!("{:STATE_WIDTH$}{:<check_width$}", "", "hint");
             if advice_given.insert(hint.clone()) {
                 report.paragraph(vec![(LineTone::Dim, lead)], LineTone::Plain, &hint);
@@ -186,7 +192,7 @@ mod tests {
             "{text}"
         );
         assert!(
-            text.contains("and 1995 more") && text.contains("disk"),
+            text.contains("and 1990 more") && text.contains("disk"),
             "{text}"
         );
     }
