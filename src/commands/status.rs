@@ -42,10 +42,7 @@ pub(crate) struct ClusterStatusArgs {
     /// The pause between two checks is 5 seconds, or SECONDS.
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u64).range(1..))]
     watch: Option<u64>,
-    /// Show every node and problem, and read the certificates of every worker
-    ///
-    /// Otherwise at most 20 nodes are shown: the control plane, then those with a problem. Workers' certificates are read only if there
-    /// are at most 20 workers.
+    /// Show every node and problem; otherwise at most 20 nodes: the control plane, then those with a problem
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -66,7 +63,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             let ended = context.cancel.run_until_cancelled(watching).await;
             return ended.unwrap_or(Ok(0));
         }
-        let (overview, routes) = read_overview(&site, args.all, context).await?;
+        let (overview, routes) = read_overview(&site, context).await?;
         match context.format {
             OutputFormat::Json => {
                 let mut document = serde_json::to_value(&overview).map_err(CliFailure::internal)?;
@@ -86,14 +83,10 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
 
 async fn read_overview(
     site: &ClusterSite,
-    all: bool,
     context: &CommandContext,
 ) -> Result<(ClusterOverview, Vec<String>), CliFailure> {
     let site = &site.for_report();
-    let read = join(
-        cluster_status::read_cluster(site, all),
-        api_route::summary(site),
-    );
+    let read = join(cluster_status::read_cluster(site), api_route::summary(site));
     slow_hosts::with_notice(site, context, read).await
 }
 
@@ -105,7 +98,7 @@ async fn watch(
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
     loop {
-        let (overview, routes) = read_overview(site, all, context).await?;
+        let (overview, routes) = read_overview(site, context).await?;
         let (mut report, now) = (ReportText::default(), Timestamp::now());
         draw(&mut report, &overview, &routes, all, now);
         let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
@@ -138,8 +131,8 @@ fn draw(
         report.field("certificates", tone, &text);
     }
     if overview.workers_not_read > 0 {
-        let count = overview.workers_not_read;
-        let text = format!("those of {count} workers were not read; to read them: --all");
+        let workers = count_of(overview.workers_not_read, "worker");
+        let text = format!("those of {workers} were not read; to see them: kopsrun certs list");
         report.field("certificates", LineTone::Dim, &text);
     }
     // Backup sets are matched to the cluster by its identity, which its hosts have.

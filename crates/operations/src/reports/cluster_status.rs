@@ -38,7 +38,7 @@ pub struct ClusterOverview {
     pub certificate: Option<ExpiringCertificate>,
     /// How many end within 30 days, or have ended.
     pub certificates_soon: usize,
-    /// How many workers were not asked for their certificates, because there are many.
+    /// How many workers have not shown their certificates: they did not answer, or were not asked because there are many.
     #[serde(default)]
     pub workers_not_read: usize,
     pub backup: Option<BackupOverview>,
@@ -105,17 +105,15 @@ pub struct RunningOperation {
     pub waits: bool,
 }
 
-/// Look at everything at once. Changes nothing and needs no lock. Of a big cluster, workers are asked only with `all`.
-pub async fn read_cluster(site: &ClusterSite, all: bool) -> ClusterOverview {
+/// Look at everything at once. Changes nothing and needs no lock. The workers of a big cluster are not asked.
+pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
     let workers = groups::plain_workers(site);
-    let (asked, limit) = match workers.len() {
-        ..=groups::FEW_WORKERS => (workers.as_slice(), WORKER_LIMIT),
-        _ if all => (workers.as_slice(), Duration::MAX),
-        _ => (&[][..], WORKER_LIMIT),
-    };
+    if workers.len() <= groups::FEW_WORKERS {
+        return with_certificates(site, &workers, WORKER_LIMIT).await.0;
+    }
     ClusterOverview {
-        workers_not_read: workers.len() - asked.len(),
-        ..with_certificates(site, asked, limit).await.0
+        workers_not_read: workers.len(),
+        ..with_certificates(site, &[], WORKER_LIMIT).await.0
     }
 }
 
@@ -135,7 +133,8 @@ pub async fn with_certificates(
         list_certs::list(site, &control_plane_hosts, &[], limits),
         list_worker_certificates(site, workers, limit, limits)
     );
-    listing.certificates.extend(of_workers);
+    let workers_not_read = workers.len() - of_workers.len();
+    listing.certificates.extend(of_workers.concat());
     listing.sort();
     let mut problems = list_certs::describe_unread(&listing.unread);
     let mut advice = listing.advice.clone();
@@ -207,7 +206,7 @@ pub async fn with_certificates(
                 days: line.days,
             }),
         certificates_soon: listing.certificates.iter().filter(soon).count(),
-        workers_not_read: 0,
+        workers_not_read,
         kubernetes,
         etcd,
         backup,
@@ -219,18 +218,20 @@ pub async fn with_certificates(
     (overview, listing)
 }
 
+/// A list for each worker that could be read.
 async fn list_worker_certificates(
     site: &ClusterSite,
     workers: &[String],
     limit: Duration,
     limits: ExpiryLimits,
-) -> Vec<CertificateLine> {
+) -> Vec<Vec<CertificateLine>> {
     let each = Vec::from_iter(workers.iter().map(|host| {
         let list = list_certs::list(site, std::slice::from_ref(host), &[], limits);
         tokio::time::timeout(limit, list)
     }));
     let listings = join_all(each).await.into_iter().flatten();
-    listings.flat_map(|listing| listing.certificates).collect()
+    let read = listings.filter(|one| one.unread.is_empty() || !one.certificates.is_empty());
+    read.map(|listing| listing.certificates).collect()
 }
 
 /// `--within 0` leaves the certificates that are valid, so no control plane is restarted for it.

@@ -228,15 +228,11 @@ async fn read_quickly(site: &ClusterSite) -> (Vec<NodeRoute>, Option<String>) {
         groups::planes_and_workers(site),
         groups::plain_workers(site),
     );
-    let mut left_out = None;
-    if workers.len() > groups::FEW_WORKERS {
+    let is_big = workers.len() > groups::FEW_WORKERS;
+    if is_big {
         for worker in &workers[SAMPLES..] {
             hosts.remove(worker);
         }
-        left_out = Some(format!(
-            "API endpoint of {} more workers: not read; to check all nodes: kopsrun doctor",
-            workers.len() - SAMPLES
-        ));
     }
     let read = hosts.iter().map(|host| async move {
         let connect = site
@@ -248,10 +244,15 @@ async fn read_quickly(site: &ClusterSite) -> (Vec<NodeRoute>, Option<String>) {
             .ok()?
             .ok()
     });
-    (
-        join_all(read).await.into_iter().flatten().collect(),
-        left_out,
-    )
+    let routes = Vec::from_iter(join_all(read).await.into_iter().flatten());
+    let left_out = is_big.then(|| {
+        let read = routes
+            .iter()
+            .filter(|one| workers.contains(&one.remote.name));
+        let count = workers.len() - read.count();
+        format!("API endpoint of {count} workers: not read; to check all nodes: kopsrun doctor")
+    });
+    (routes, left_out)
 }
 
 /// How nodes reach the API server, and how their balancers differ from the control plane.
