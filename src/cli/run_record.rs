@@ -6,7 +6,8 @@ use super::live_output;
 use super::runtime;
 use super::shared_args::{OutputFormat, RecordArgs};
 use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta};
-use crate::operations::engine::{StepFailure, until_stopped};
+use crate::operations::engine::StepFailure;
+use crate::operations::engine::cluster_site::ClusterSite;
 use crate::output::text::TextRenderer;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -54,10 +55,12 @@ pub(crate) fn unwritable(error: io::Error) -> CliFailure {
 
 /// For a run that has no steps, and leaves nothing when it is given up.
 pub(crate) async fn stop_at_signal<T>(
+    site: &ClusterSite,
+    run: &RecordedRun,
     context: &CommandContext,
     work: impl Future<Output = Result<T, StepFailure>>,
 ) -> Result<T, StepFailure> {
-    let ended = until_stopped(&context.cancel, work).await;
+    let ended = site.read_until_stopped(run, &context.cancel, work).await;
     ended.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
 }
 

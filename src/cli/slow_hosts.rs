@@ -27,7 +27,7 @@ pub(crate) async fn with_notice<T>(
             // The limit doesn't end while a person checks host keys.
             let never = std::future::pending::<()>();
             site.pool.limit_time(PATIENCE, never).await;
-            let text = site.pending.describe(|_| true);
+            let text = site.pending.describe(Duration::ZERO);
             let text = text.as_deref().unwrap_or("checking the cluster…");
             let _closed = writeln!(io::stderr(), "{}", escape_control(text));
         }

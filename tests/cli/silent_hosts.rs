@@ -56,7 +56,8 @@ fn one_signal_ends_the_wait_for_them() {
     for (command, line) in [
         ("doctor", "waiting for SSH"),
         ("replace-node h2 --plan", "waiting for SSH on h1"),
-        ("backup create --plain", "run "),
+        ("recover --plan", "waiting for SSH on h1"),
+        ("backup create --plain", "waiting for SSH on h1"),
     ] {
         let words = format!("kopsrun {command} -i hosts.ini --timeout 600");
         let shown = case.on_terminal(&[(line, "SIGTERM")], &Vec::from_iter(words.split(' ')));
@@ -86,7 +87,8 @@ async fn all_are_waited_for_at_once_although_only_one_may_log_in() {
         ended = attempts => panic!("{ended:?}"),
         errors = silences => assert!(errors.iter().all(LinkError::is_down)),
     }
-    assert!(!links[0].is_silent(), "its attempt was given up");
+    let again = futures::FutureExt::now_or_never(links[0].wait_for_silence());
+    assert_eq!(again, None, "its attempt was given up");
 }
 
 #[tokio::test]

@@ -363,13 +363,8 @@ impl HostLink {
         self.0.carrier().await.map(drop)
     }
 
-    /// An attempt to connect is under way, and the host has not answered as one that runs would have.
-    /// Never true behind a bastion or with the ssh program, which don't show how far they are.
-    pub fn is_silent(&self) -> bool {
-        *self.0.silence.borrow()
-    }
-
-    /// Ends when [`Self::is_silent`], with the error for who won't wait any longer. Never ends where somebody has chosen a timeout.
+    /// Ends when an attempt to connect is under way, and the host has not answered as one that runs would have. Returns the error for
+    /// who won't wait any longer. Never ends where somebody has chosen a timeout, behind a bastion, or with the ssh program.
     pub async fn wait_for_silence(&self) -> LinkError {
         if let Some(hop) = self.0.find_hop_with_default_timeout()
             && self

@@ -51,8 +51,6 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     let hosts = hosts(&site, &args.operation)?;
     let key = args.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup create", &args.operation, context)?;
-    // One command, one timeout for each host that is down.
-    site.down.remember();
     block_on(context, async {
         let replaces_key = matches!(key, KeyChoice::New(_))
             && !context.interactive
@@ -65,7 +63,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             };
             backup::create(&site, &what, &record).await
         };
-        let taken = run_record::stop_at_signal(context, taken).await;
+        let taken = run_record::stop_at_signal(&site, &record, context, taken).await;
         let code = finish(&record, &site.places(), taken, |set| sentence(set, &key)).await?;
         if code == 0 && replaces_key {
             let file = context.backup_key().identity_file();

@@ -109,7 +109,7 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
         let taken = async {
             backup_certs::take(&site, &hosts, &paths, &key.encryption(&record)?, &record).await
         };
-        let taken = run_record::stop_at_signal(context, taken).await;
+        let taken = run_record::stop_at_signal(&site, &record, context, taken).await;
         finish(&record, &site.places(), taken, |set| {
             format!(
                 "{}, {}, in {}",

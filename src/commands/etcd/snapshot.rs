@@ -49,7 +49,7 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
     )?;
     block_on(context, async {
         let taken = async { snapshot::take(&site, &key.encryption(&run)?, &run).await };
-        let taken = run_record::stop_at_signal(context, taken).await;
+        let taken = run_record::stop_at_signal(&site, &run, context, taken).await;
         let (end, exit_code, message, next) = match &taken {
             Ok(set) => (RunEnd::Done, 0, sentence(set, &key), Vec::new()),
             Err(why) => {

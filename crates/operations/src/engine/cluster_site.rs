@@ -1,8 +1,8 @@
 //! What an operation works with: the inventory, the ways to its hosts, where records and backups lie, and the person.
 
-use crate::engine::StepFailure;
 use crate::engine::host_attempts::{DownHosts, PendingHosts};
 use crate::engine::playbook_path::StepFiles;
+use crate::engine::{StepFailure, until_stopped};
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
 use kopsrun_backup::{HostRoles, SetDirectory};
@@ -10,12 +10,17 @@ use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{ChangeObserver, RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, HostLink, LinkError};
+use kopsrun_journal::EventSink;
 use kopsrun_language::inventory::Inventory;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+
+/// A host that takes longer to connect is named.
+const SLOW: std::time::Duration = std::time::Duration::from_millis(1500);
 
 /// From a host's name to the way to it.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
@@ -164,7 +169,7 @@ impl ClusterSite {
         Box::pin(self.connect_host(name, self.is_for_report)).await
     }
 
-    /// For work that another host can do as well, or that is only shown: a host that is silent ([`HostLink::is_silent`]) is not waited for.
+    /// For work that another host can do as well, or that is only shown: a host that is silent ([`HostLink::wait_for_silence`]) is not waited for.
     pub(crate) async fn host_unless_silent(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         Box::pin(self.connect_host(name, true)).await
     }
@@ -173,7 +178,7 @@ impl ClusterSite {
         if let Some(error) = self.down.find(link.name()) {
             return Err(error);
         }
-        let _pending = self.pending.add(link);
+        let _pending = self.pending.add(link.name());
         let (own, down) = (link.clone(), self.down.clone());
         let attempt = async move {
             let result = own.connect().await;
@@ -224,6 +229,35 @@ impl ClusterSite {
         let (site, name) = (self.clone(), name.to_owned());
         let attempt = tokio::spawn(async move { site.host(&name).await });
         self.pool.limit_time(limit, attempt).await?.ok()
+    }
+
+    /// Awaits `work`, which changes no host, as [`until_stopped`] does. Meanwhile a host that is down is tried only once, and a line
+    /// names the hosts that are slow to connect.
+    pub async fn read_until_stopped<T>(
+        &self,
+        sink: &dyn EventSink,
+        stop: &CancellationToken,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let name_slow_hosts = async {
+            let text = loop {
+                // The limit doesn't end while a person checks host keys.
+                let never = std::future::pending::<()>();
+                self.pool.limit_time(SLOW / 6, never).await;
+                if let Some(text) = self.pending.describe(SLOW) {
+                    break text;
+                }
+            };
+            sink.inform(None, text);
+            std::future::pending().await
+        };
+        self.down.remember();
+        let ended = tokio::select! {
+            ended = until_stopped(stop, work) => ended,
+            never = name_slow_hosts => never,
+        };
+        self.down.forget();
+        ended
     }
 
     /// From a host's name to its roles. The inventory alone decides them.

@@ -1,8 +1,9 @@
 //! The attempts to connect: which are under way, and which hosts have turned out to be down.
 
-use kopsrun_connection::{HostLink, LinkError};
+use kopsrun_connection::LinkError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -10,27 +11,29 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The hosts that [`ClusterSite::host`](super::cluster_site::ClusterSite::host) is connecting to. Clones share them.
 #[derive(Clone, Default)]
-pub struct PendingHosts(Arc<Mutex<Vec<Weak<HostLink>>>>);
+pub struct PendingHosts(Arc<Mutex<Vec<(Weak<str>, Instant)>>>);
 
 impl PendingHosts {
     /// The host is pending until the result is dropped, so also an attempt that is given up ends.
-    pub(super) fn add(&self, link: &HostLink) -> Arc<HostLink> {
-        let link = Arc::new(link.clone());
+    pub(super) fn add(&self, name: &str) -> Arc<str> {
+        let name = Arc::from(name);
         let mut all = lock(&self.0);
         if all.len() == all.capacity() {
-            all.retain(|earlier| earlier.strong_count() > 0);
+            all.retain(|(earlier, _)| earlier.strong_count() > 0);
         }
-        all.push(Arc::downgrade(&link));
-        link
+        all.push((Arc::downgrade(&name), Instant::now()));
+        name
     }
 
-    /// A line about those that are `wanted`. None: there are none.
-    pub fn describe(&self, wanted: impl Fn(&HostLink) -> bool) -> Option<String> {
+    /// A line about those that are pending for at least this long. None: there are none.
+    pub fn describe(&self, least: Duration) -> Option<String> {
         /// More names than these are counted.
         const NAMED: usize = 4;
-        let links = Vec::from_iter(lock(&self.0).iter().filter_map(Weak::upgrade));
-        let names = links.iter().filter(|link| wanted(link));
-        let names = Vec::from_iter(BTreeSet::from_iter(names.map(|link| link.name())));
+        let all = lock(&self.0);
+        let slow = all.iter().filter(|(_, since)| since.elapsed() >= least);
+        let names = Vec::from_iter(BTreeSet::from_iter(
+            slow.filter_map(|(name, _)| name.upgrade()),
+        ));
         match names.len() {
             0 => None,
             1..=NAMED => Some(format!("waiting for SSH on {}…", names.join(", "))),
@@ -47,11 +50,11 @@ pub struct DownHosts(Arc<Mutex<Option<BTreeMap<String, LinkError>>>>);
 
 impl DownHosts {
     /// Hosts are noted from now until [`Self::forget`].
-    pub fn remember(&self) {
+    pub(super) fn remember(&self) {
         lock(&self.0).get_or_insert_default();
     }
 
-    pub(crate) fn forget(&self) {
+    pub(super) fn forget(&self) {
         lock(&self.0).take();
     }
 

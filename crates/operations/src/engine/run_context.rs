@@ -5,13 +5,11 @@ use super::cluster_site::ClusterSite;
 use super::intents::IntentStore;
 use super::report::{OperationReport, OperationStop};
 use super::tagged_playbook::StepFileRun;
-use super::wait::{WaitControl, until_stopped};
+use super::wait::WaitControl;
 use kopsrun_cluster::ClusterLock;
-use kopsrun_connection::HostLink;
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -101,7 +99,7 @@ impl RunContext {
         self.wait().check_cancelled()
     }
 
-    /// Awaits `work`, which changes no host. Meanwhile a host that is down is tried only once, and silent ones are named.
+    /// [`ClusterSite::read_until_stopped`] for a run.
     ///
     /// # Errors
     /// `work` fails, or the operator stops the run.
@@ -109,22 +107,7 @@ impl RunContext {
         &self,
         work: impl Future<Output = Result<T, OperationStop>>,
     ) -> Result<T, OperationStop> {
-        let name_silent_hosts = async {
-            let text = loop {
-                tokio::time::sleep(Duration::from_millis(200)).await;
-                if let Some(text) = self.site.pending.describe(HostLink::is_silent) {
-                    break text;
-                }
-            };
-            self.inform(None, text);
-            std::future::pending().await
-        };
-        self.site.down.remember();
-        let ended = tokio::select! {
-            ended = until_stopped(&self.stop, work) => ended,
-            never = name_silent_hosts => never,
-        };
-        self.site.down.forget();
+        let ended = self.site.read_until_stopped(self, &self.stop, work).await;
         let stopped = || OperationReport::from_interruption(StepFailure::stopped_by_operator());
         (ended.filter(|_| !self.stop.is_cancelled())).unwrap_or_else(|| Err(stopped().into()))
     }
