@@ -11,7 +11,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The hosts that [`ClusterSite::host`](super::cluster_site::ClusterSite::host) is connecting to. Clones share them.
 #[derive(Clone, Default)]
-pub struct PendingHosts(Arc<Mutex<Vec<(Weak<str>, Instant)>>>);
+pub struct PendingHosts(Arc<Mutex<Vec<PendingHost>>>);
+
+/// Its name, and when the attempt began.
+type PendingHost = (Weak<str>, Instant);
 
 impl PendingHosts {
     /// The host is pending until the result is dropped, so also an attempt that is given up ends.
