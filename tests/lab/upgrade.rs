@@ -88,6 +88,52 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
     ClusterCheck::new(&cluster, &PLANES, &NODES).assert_healthy("an upgrade");
 }
 
+#[test]
+#[ignore = "make test-full"]
+fn a_slow_worker_does_not_hold_up_the_others() {
+    let nodes = ["node1", "node4", "node5", "node6", "node7"];
+    let cluster = KubeCluster::on("upgrade-slow", OLD, &nodes);
+    let lab = &cluster.0;
+    provide_new_version(lab);
+    // node4 is the canary. node5 has its place, without a cordon yet, until node7 has its new version.
+    lab.write(
+        "before.yml",
+        "
+- file: {path: /root/before, state: touch}
+- wait_for: {path: /root/after, timeout: 600}
+  delegate_to: node7
+  when: kopsrun_node == 'node5'
+",
+    );
+    lab.write("after.yml", "- file: {path: /root/after, state: touch}");
+    lab.kopsrun(&upgrade(&[
+        "--without-backup",
+        "--without-trial",
+        "--max-unavailable=2",
+        "--before-node=before.yml",
+        "--after-node=after.yml",
+    ]))
+    .says(
+        0,
+        &[
+            "for 4 waves",
+            "node6: done (1 of 3)",
+            "5 nodes, all healthy",
+        ],
+    );
+    let time = |host: &str, file: &str| lab.sh(host, &format!("date +%s%N -r {file}"));
+    assert!(
+        time("node4", "after") < time("node5", "before"),
+        "the canary is alone"
+    );
+    assert!(
+        time("node6", "after") < time("node7", "before"),
+        "two at a time"
+    );
+    assert_eq!(cluster.kubelets(), [NEW; 5].join(" "));
+    ClusterCheck::new(&cluster, &nodes[..1], &nodes).assert_healthy("an upgrade");
+}
+
 fn what_would_break_is_refused(cluster: &KubeCluster) {
     let lab = &cluster.0;
     lab.kopsrun(&upgrade(&["--limit", "node4"])).says(

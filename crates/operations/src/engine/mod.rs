@@ -40,8 +40,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 /// How often it is looked once more whether a step has reached its goal, and how long after each other.
-const LOOKS: u32 = 30;
-const PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const LOOKS: u32 = 30;
+pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
 /// Why a step can't go on, for the person who has to.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -76,7 +76,11 @@ impl PodProbe<'_> {
         limit: Duration,
         worked_before: Option<bool>,
     ) -> Result<(), StepFailure> {
-        let nodes = self.kube.nodes().await?;
+        // Only a node with another name than its host has to be sought among all.
+        let nodes = match self.kube.node(&host.to_ascii_lowercase()).await {
+            Ok(Some(own)) => vec![own],
+            _ => self.kube.nodes().await?,
+        };
         let node = node::require_node(self.site, &nodes, host)?;
         let target = ProbeTarget::without_scheduler(host, node);
         self.verify_target(target, limit, worked_before).await

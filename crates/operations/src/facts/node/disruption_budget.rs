@@ -2,6 +2,7 @@
 //! budgets, which evictions keep to.
 
 use crate::engine::StepFailure;
+use crate::wording::list_some;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -67,6 +68,15 @@ pub struct BudgetNode {
     pub waits: bool,
 }
 
+/// Why no further node may go out of service.
+pub(crate) fn describe_exhausted(nodes: &[BudgetNode]) -> String {
+    let out = nodes.iter().filter(|node| !node.serves);
+    format!(
+        "the limit of unavailable nodes is reached; already unavailable: {}",
+        list_some(out.map(|node| &node.name))
+    )
+}
+
 impl DisruptionLimit {
     /// The nodes that may be worked on next, together. Those that are out of service already come first: they cost nothing.
     /// None although some wait: others that are out use up the budget.
@@ -95,13 +105,7 @@ impl DisruptionLimit {
         while nodes.iter().any(|node| node.waits) {
             let wave = self.wave(&nodes);
             if wave.is_empty() {
-                let out = nodes.iter().filter(|node| !node.serves);
-                let out: Vec<&str> = out.map(|node| node.name.as_str()).collect();
-                return Err(StepFailure::new(format!(
-                    "the limit of unavailable nodes is reached; already unavailable: {}",
-                    out.join(", ")
-                ))
-                .hint(
+                return Err(StepFailure::new(describe_exhausted(&nodes)).hint(
                     "repair or uncordon them first, or raise --max-unavailable or --max-per-zone",
                 ));
             }

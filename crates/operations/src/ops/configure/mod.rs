@@ -26,6 +26,7 @@ use crate::steps::readiness::ReadinessConditions;
 use crate::steps::rolling::{self, RollingOptions, RollingTarget, steps};
 use crate::steps::{lock_cluster, maintenance_cordon, trial};
 use crate::tools::backup::trial_start::TrialChange;
+use crate::wording::list_some;
 use futures::future::try_join_all;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::ComponentKind;
@@ -157,7 +158,12 @@ impl ConfigureContext {
         }
         let (planes, workers): (Vec<_>, Vec<_>) =
             targets.into_iter().partition(|target| target.plane);
-        let counted = rolling::budget_nodes(site, nodes, &self.spec.control_plane_hosts, &workers);
+        let counted = rolling::budget_nodes(
+            site,
+            nodes,
+            &self.spec.control_plane_hosts,
+            &rolling::names(&workers),
+        );
         let waves = rolling::worker_waves(counted, self.options.budget, false)?.into_iter();
         let waves = waves.map(|names| {
             workers
@@ -249,7 +255,7 @@ impl ConfigureFindings {
             };
             let title = format!(
                 "Configure the {subject} of {}",
-                rolling::names(&wave).join(", ")
+                list_some(rolling::names(&wave))
             );
             steps::wave::step(&rollout, wave, title, &what)
         };
@@ -258,7 +264,7 @@ impl ConfigureFindings {
         } else {
             DocumentKind::Cluster
         };
-        PlanPart::from_steps(waves.into_iter().map(step))
+        PlanPart::from_steps(options.join_waves(waves).into_iter().map(step))
             .ends_with(config_maps::step(&self.context, kind))
     }
 }

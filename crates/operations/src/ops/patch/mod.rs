@@ -19,7 +19,7 @@ use crate::steps::lock_cluster;
 use crate::steps::members;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
 use crate::steps::{maintenance_cordon, readiness};
-use crate::wording::count_of;
+use crate::wording::{count_of, list_some};
 use futures::future::join_all;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
@@ -134,13 +134,15 @@ impl Operation for PatchOptions {
             RebootPolicy::Never => "install updates, restart services",
         };
         let mut all = vec![steps::stage::step(&facts.rollout, "the updates")];
-        for wave in &facts.waves {
-            let title = format!("Patch {}", rolling::names(wave).join(", "));
-            all.push(steps::wave::step(&facts.rollout, wave.clone(), title, what));
+        for wave in self.rolling.join_waves(facts.waves.clone()) {
+            let title = format!("Patch {}", list_some(rolling::names(&wave)));
+            all.push(steps::wave::step(&facts.rollout, wave, title, what));
         }
+        let mut notes = facts.notes.clone();
+        notes.extend(self.rolling.estimate_time(facts.waves.len()));
         Ok(OperationPlan::new(
             format!("Patch {}", count_of(facts.count_hosts(), "node")),
-            PlanPart::new(facts.notes.clone(), all),
+            PlanPart::new(notes, all),
         ))
     }
 
@@ -326,7 +328,7 @@ async fn order_waves(
     }
     let mut done_before = groups::control_plane_hosts(site);
     done_before.extend(servers.iter().map(|target| target.host.clone()));
-    let budget = rolling::budget_nodes(site, nodes, &done_before, &workers);
+    let budget = rolling::budget_nodes(site, nodes, &done_before, &rolling::names(&workers));
     let worker_waves = rolling::worker_waves(budget, options.budget, false)?;
     let worker_waves = worker_waves.iter().map(|wave| {
         workers

@@ -26,7 +26,7 @@ async fn run((rollout, version, hosts): &FollowStep) -> Result<String, StepFailu
     // A node that an earlier run has left half-way comes after this step.
     let nodes = rollout.kube.nodes().await?;
     let is_begun = nodes.iter().any(maintenance_cordon::is_held);
-    rollout.can_go_on(&[], is_begun).await?;
+    rollout.can_go_on(&[], &[], is_begun).await?;
     let software = SoftwareTarget {
         cx: &rollout.cx,
         version,

@@ -9,6 +9,7 @@ use crate::facts::node;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
+use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::is_ready;
 use std::collections::BTreeMap;
@@ -133,12 +134,13 @@ impl KubernetesChange {
             .then(|| steps::stage::step(rollout, &self.version))
     }
 
-    /// A step a wave, then one for the followers.
+    /// The steps of the waves, then one for the followers.
     pub(super) fn steps(&self, rollout: &Arc<RollingContext>) -> Vec<SharedStep> {
         let mut all = Vec::new();
-        for wave in &self.waves {
-            let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
-            let title = self.title(&rolling::names(&nodes).join(", "));
+        let waves = self.waves.iter();
+        let waves = waves.map(|wave| wave.iter().map(|target| target.node.clone()).collect());
+        for nodes in rollout.options.join_waves(waves) {
+            let title = self.title(&list_some(rolling::names(&nodes)));
             let what = if nodes.iter().any(|node| node.plane) {
                 format!("control plane and kubelet to {}", self.version)
             } else {

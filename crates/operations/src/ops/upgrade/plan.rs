@@ -4,6 +4,7 @@ use super::{UpgradeOptions, route, version_skew};
 use crate::engine::StepFailure;
 use crate::facts::node::disruption_budget::BudgetNode;
 use crate::steps::rolling;
+use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
 use std::collections::BTreeSet;
 
@@ -121,6 +122,8 @@ pub fn plan(
     {
         notes.extend(version_skew::etcd(to, etcd)?);
     }
+    let waves = versions.iter().map(|one| one.waves.len()).sum();
+    notes.extend(options.rolling.estimate_time(waves));
     Ok(UpgradePlan { notes, versions })
 }
 
@@ -172,7 +175,7 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
         .map(|node| format!("{} (v{})", node.name, node.kubelet))
         .collect();
     if !stay.is_empty() && !options.back {
-        notes.push(format!("not upgraded: {}", stay.join(", ")));
+        notes.push(format!("not upgraded: {}", list_some(&stay)));
     }
     let control_plane_hosts = facts.nodes.iter().filter(|node| node.plane);
     if control_plane_hosts.clone().count() == 1

@@ -2,6 +2,7 @@
 //! Each node is drained, and then takes the course of [`Reconfigure`].
 
 mod preflight;
+mod sliding_window;
 pub(crate) mod steps;
 mod survey_pods;
 
@@ -15,12 +16,13 @@ use crate::facts::{node, package_manager};
 use crate::steps::probe_pod::PodProbe;
 use crate::steps::reconfigure::Reconfigure;
 use crate::steps::{drain, maintenance_cordon, readiness};
+use crate::wording::format_duration;
 use futures::future::{LocalBoxFuture, try_join_all};
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_health::window::WeeklyHours;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -50,6 +52,40 @@ pub struct RollingOptions {
     pub gate: Option<(String, String)>,
     pub confirm_each: bool,
     pub despite_others: bool,
+}
+
+/// What the estimate assumes for a node: a drain with the default grace period, a restart, and the proofs.
+const MINUTES_PER_NODE: u64 = 3;
+
+impl RollingOptions {
+    /// The nodes of each step. Waves of several workers become one step, in which a node begins as soon as the budget has room.
+    /// A pause and a question need a moment without a running node, so with them the waves stay apart.
+    pub(crate) fn join_waves(
+        &self,
+        waves: impl IntoIterator<Item = Vec<RollingTarget>>,
+    ) -> Vec<Vec<RollingTarget>> {
+        let may_join = self.pause.is_zero() && !self.confirm_each;
+        let mut steps: Vec<Vec<RollingTarget>> = Vec::new();
+        for wave in waves {
+            let are_workers = wave.iter().all(|target| !target.plane);
+            match steps.last_mut() {
+                Some(last) if may_join && are_workers && last.len() > 1 => last.extend(wave),
+                _ => steps.push(wave),
+            }
+        }
+        steps
+    }
+
+    /// A note for a plan with so many waves, counted before they are joined. None for a single wave.
+    pub(crate) fn estimate_time(&self, waves: usize) -> Option<String> {
+        let each = (MINUTES_PER_NODE * 60) as f64 + self.soak.as_secs_f64();
+        let pauses = waves.checked_sub(1).filter(|pauses| *pauses > 0)?;
+        let seconds = each * waves as f64 + self.pause.as_secs_f64() * pauses as f64;
+        Some(format!(
+            "estimated time: {} for {waves} waves, if a node takes {MINUTES_PER_NODE} minutes",
+            format_duration(seconds)
+        ))
+    }
 }
 
 /// A machine that is worked on.
@@ -141,8 +177,8 @@ pub(crate) struct RollingContext {
 pub(crate) struct RolloutProgress {
     /// Whether a test pod worked before the first node was begun; empty until then.
     probe_worked: OnceLock<bool>,
-    /// The workloads that had pods on the last nodes.
-    moved: tokio::sync::Mutex<BTreeSet<String>>,
+    /// By node: the workloads that had pods there, until they were seen to be back.
+    moved: tokio::sync::Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
 impl RollingContext {
@@ -207,12 +243,13 @@ pub(crate) fn budget_nodes(
     site: &ClusterSite,
     nodes: &[Node],
     servers: &[String],
-    waiting: &[RollingTarget],
+    waiting: &[&str],
 ) -> Vec<BudgetNode> {
     let servers = servers
         .iter()
         .filter_map(|host| node::find(site, nodes, host));
-    let (servers, waiting): (Vec<&str>, _) = (servers.map(node::name).collect(), names(waiting));
+    let servers = Vec::from_iter(servers.map(node::name));
+    let waiting = BTreeSet::from_iter(waiting.iter().copied());
     nodes
         .iter()
         .filter(|node| !servers.contains(&node::name(node)))
@@ -220,7 +257,7 @@ pub(crate) fn budget_nodes(
             name: node::name(node).to_owned(),
             zone: node::zone(node),
             serves: drain::takes_pods(node),
-            waits: waiting.contains(&node::name(node)),
+            waits: waiting.contains(node::name(node)),
         })
         .collect()
 }
@@ -248,4 +285,46 @@ pub(crate) fn worker_waves(
         .map(|name| vec![name])
         .chain(budget.waves(workers)?)
         .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn canary_and_control_plane_keep_their_own_steps() {
+        let cluster = TestCluster::new();
+        let sizes = |options: &RollingOptions| {
+            let waves = [
+                "node1",
+                "node4",
+                "node5 node6",
+                "node7 node8",
+                "node9",
+                "node2",
+            ];
+            let waves =
+                waves.map(|wave| wave.split(' ').map(|host| cluster.target(host)).collect());
+            Vec::from_iter(options.join_waves(waves).iter().map(Vec::len))
+        };
+        let mut options = RollingOptions::default();
+        assert_eq!(sizes(&options), [1, 1, 5, 1]);
+        options.confirm_each = true;
+        assert_eq!(sizes(&options), [1, 1, 2, 2, 1, 1]);
+        (options.confirm_each, options.pause) = (false, Duration::from_secs(1));
+        assert_eq!(sizes(&options), [1, 1, 2, 2, 1, 1]);
+    }
+
+    #[test]
+    fn the_estimate_counts_soak_times_and_pauses() {
+        let options = RollingOptions {
+            soak: Duration::from_secs(60),
+            pause: Duration::from_secs(600),
+            ..RollingOptions::default()
+        };
+        let note = options.estimate_time(11).expect("a note");
+        assert!(note.contains(": 2 h 24 min for 11 waves"), "{note}");
+        assert_eq!(options.estimate_time(1), None);
+    }
 }

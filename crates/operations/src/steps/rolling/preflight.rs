@@ -1,17 +1,21 @@
 //! Whether the cluster bears it that a node goes out of service now: looked at before each, because the last one may have gone
 //! badly, and others change things too.
 
-use super::{RollingContext, RollingTarget, budget_nodes};
+use super::{AT_ONCE, RollingContext, RollingTarget, budget_nodes, names};
 use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
 use crate::facts::machine::read_machine;
+use crate::facts::node::disruption_budget::{BudgetNode, describe_exhausted};
 use crate::facts::workloads::workload_name;
 use crate::facts::{control_plane, node};
 use crate::steps::drain::takes_pods;
 use crate::steps::{maintenance_cordon, outcome, readiness};
+use futures::future::join_all;
+use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{Node, taints};
+use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,32 +26,129 @@ const RESTART: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl RollingContext {
-    pub(super) async fn can_take_down(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
-        let mut is_begun = true;
-        for target in wave {
-            is_begun &= self.is_held(&target.name).await?;
+    /// Those of `waiting` for which the budget has room beside `running`, all by their names. If none is running and there is no room,
+    /// it is the first: [`Self::check_before_start`] waits for room, and says who has taken it.
+    pub(super) async fn choose_next(
+        &self,
+        waiting: &[&str],
+        running: &[&str],
+    ) -> Result<BTreeSet<String>, StepFailure> {
+        let mut next = Vec::new();
+        if waiting.len() + running.len() > 1 {
+            let look = async || {
+                Ok(self
+                    .read_budget(waiting, running)
+                    .await
+                    .map_err(|why| why.message))
+            };
+            let wait = self.cx.wait();
+            let members = wait
+                .until("an API server", (PAUSE, SETTLE), look, StepFailure::new)
+                .await?;
+            next = self.options.budget.wave(&members);
+            // Nodes that are out already cost no budget, but a cordoned one still has its pods.
+            let most = self.options.budget.total.count_out_of(members.len());
+            next.truncate(most.saturating_sub(running.len()));
         }
-        self.can_go_on(wave, is_begun).await
+        if next.is_empty() && running.is_empty() {
+            next.extend(waiting.first().map(ToString::to_string));
+        }
+        Ok(BTreeSet::from_iter(next))
     }
 
-    /// The pods of the last nodes are back, and those of these nodes can come back too. Nothing holds up a node that an earlier run has
+    /// A running node counts as out of service, also before its cordon and during its soak time.
+    async fn read_budget(
+        &self,
+        waiting: &[&str],
+        running: &[&str],
+    ) -> Result<Vec<BudgetNode>, StepFailure> {
+        let (site, all) = (&self.cx.site, self.kube.nodes().await?);
+        let mut members = budget_nodes(site, &all, &groups::control_plane_hosts(site), waiting);
+        for member in &mut members {
+            member.serves &= !running.contains(&member.name.as_str());
+        }
+        Ok(members)
+    }
+
+    /// All that has to be true before these nodes begin. `running`: the names of the nodes that this run is working on.
+    pub(super) async fn check_before_start(
+        &self,
+        wave: &[RollingTarget],
+        running: &[&str],
+    ) -> Result<(), StepFailure> {
+        self.can_take_down(wave, running).await?;
+        let restarts = Vec::from_iter(wave.iter().map(|one| self.change.list_restarts(&one.host)));
+        if self.progress.probe_worked.get().is_none() {
+            let touches_pods = restarts.iter().any(|own| {
+                own.as_ref()
+                    .is_none_or(|own| own.contains(&ComponentKind::Kubelet))
+            });
+            let works = touches_pods && self.probe(self.cx.wait()).works_on_other_nodes().await;
+            self.progress.probe_worked.get_or_init(|| works);
+        }
+        // Each comes to its end, so that it removes its test pod.
+        let proofs = join_all(wave.iter().map(|target| self.check_node_works(target))).await;
+        proofs.into_iter().collect::<Result<(), _>>()?;
+        if restarts.contains(&None) || wave.iter().any(|target| target.is_node) {
+            self.check_workloads(wave, running).await?;
+        }
+        let is_in_wave = |host: &str| wave.iter().any(|target| target.host == host);
+        self.wait_for_package_managers(is_in_wave).await?;
+        // Those checks may have taken minutes.
+        self.can_take_down(wave, running).await
+    }
+
+    async fn can_take_down(
+        &self,
+        wave: &[RollingTarget],
+        running: &[&str],
+    ) -> Result<(), StepFailure> {
+        let mut is_begun = true;
+        for target in wave {
+            is_begun = is_begun && self.is_held(&target.name).await?;
+        }
+        self.can_go_on(wave, running, is_begun).await
+    }
+
+    /// The pods of finished nodes are back, and those of these nodes can come back too. Nothing holds up a node that an earlier run has
     /// begun: pods may wait for it, and the change may repair the scheduler.
-    pub(super) async fn check_workloads(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
-        let (settings, mut evicted) = (&self.options.drain, Vec::new());
-        for target in wave.iter().filter(|target| target.is_node) {
-            if self.is_held(&target.name).await? {
-                return Ok(());
-            }
-            evicted.extend(settings.survey(&self.kube, &target.name).await?.evict);
+    async fn check_workloads(
+        &self,
+        wave: &[RollingTarget],
+        running: &[&str],
+    ) -> Result<(), StepFailure> {
+        let settings = &self.options.drain;
+        let each = wave
+            .iter()
+            .filter(|target| target.is_node)
+            .map(async |target| {
+                let survey = settings.survey(&self.kube, &target.name).await?;
+                Ok::<_, StepFailure>((
+                    &target.name,
+                    self.is_held(&target.name).await?,
+                    survey.evict,
+                ))
+            });
+        let surveys: Vec<_> = stream::iter(each).buffered(AT_ONCE).try_collect().await?;
+        if surveys.iter().any(|(_, is_held, _)| *is_held) {
+            return Ok(());
         }
-        let moving = BTreeSet::from_iter(evicted.iter().filter_map(workload_name));
-        let mut moved = self.progress.moved.lock().await;
+        let (mut moved, mut evicted) = (self.progress.moved.lock().await, Vec::new());
+        for (name, _, pods) in surveys {
+            let own = moved.entry(name.clone()).or_default();
+            own.extend(pods.iter().filter_map(workload_name));
+            evicted.extend(pods);
+        }
         if !settings.allow_downtime {
-            let limit = self.options.ready_timeout.0;
-            let (names, otherwise) = (&*moved | &moving, "no further node is drained");
-            outcome::wait_for_workloads(&self.cx, &self.kube, &names, limit, otherwise).await?;
+            let due = moved
+                .iter()
+                .filter(|(name, _)| !running.contains(&name.as_str()));
+            let due = BTreeSet::from_iter(due.flat_map(|(_, workloads)| workloads).cloned());
+            let (limit, otherwise) = (self.options.ready_timeout.0, "no further node is drained");
+            outcome::wait_for_workloads(&self.cx, &self.kube, &due, limit, otherwise).await?;
         }
-        *moved = moving;
+        let unfinished = [running, &names(wave)].concat();
+        moved.retain(|name, _| unfinished.contains(&name.as_str()));
         let first = wave.first().map_or("", |target| &target.name);
         settings
             .check_before_drain(&self.kube, (first, &evicted), self.cx.wait())
@@ -56,7 +157,7 @@ impl RollingContext {
 
     /// A node that would fail the proof afterwards for an older reason, such as a dead kube-proxy, is better left in service.
     /// One that takes no pods has nothing to lose, and the change may be its repair.
-    pub(super) async fn check_node_works(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+    async fn check_node_works(&self, target: &RollingTarget) -> Result<(), StepFailure> {
         let (name, host) = (&target.name, &target.host);
         if !target.is_node || self.change.is_rollback() {
             return Ok(());
@@ -115,6 +216,7 @@ impl RollingContext {
     pub(crate) async fn can_go_on(
         &self,
         wave: &[RollingTarget],
+        running: &[&str],
         is_begun: bool,
     ) -> Result<(), StepFailure> {
         if let Some(window) = &self.options.window
@@ -131,7 +233,7 @@ impl RollingContext {
             {
                 return Ok(Err(why));
             }
-            Ok(match self.exceeded_limit(wave).await {
+            Ok(match self.exceeded_limit(wave, running).await {
                 Ok(None) => Ok(()),
                 Ok(Some(why)) => Err(why),
                 Err(error) => Err(error.message),
@@ -150,7 +252,11 @@ impl RollingContext {
     }
 
     /// What would be too much; none: nothing.
-    async fn exceeded_limit(&self, wave: &[RollingTarget]) -> Result<Option<String>, StepFailure> {
+    async fn exceeded_limit(
+        &self,
+        wave: &[RollingTarget],
+        running: &[&str],
+    ) -> Result<Option<String>, StepFailure> {
         // kured may have begun since the plan was made.
         let others = concurrent_maintenance::find_maintenance(&self.kube, &[]).await?;
         concurrent_maintenance::refuse(&others, self.options.despite_others)?;
@@ -163,21 +269,8 @@ impl RollingContext {
                 return Ok(why);
             }
         }
-        let all = self.kube.nodes().await?;
-        let members = budget_nodes(
-            &self.cx.site,
-            &all,
-            &groups::control_plane_hosts(&self.cx.site),
-            wave,
-        );
-        if self.options.budget.wave(&members).len() == wave.len() {
-            return Ok(None);
-        }
-        let out = members.iter().filter(|member| !member.serves);
-        let out: Vec<&str> = out.map(|member| member.name.as_str()).collect();
-        Ok(Some(format!(
-            "the limit of unavailable nodes is reached; already unavailable: {}",
-            out.join(", ")
-        )))
+        let members = self.read_budget(&names(wave), running).await?;
+        let fits = self.options.budget.wave(&members).len() == wave.len();
+        Ok((!fits).then(|| describe_exhausted(&members)))
     }
 }

@@ -13,6 +13,6 @@ pub(crate) fn step(rollout: &Arc<RollingContext>) -> SharedStep {
 }
 
 async fn run(rollout: &RollingContext) -> Result<String, StepFailure> {
-    rollout.can_go_on(&[], false).await?;
+    rollout.can_go_on(&[], &[], false).await?;
     Ok("checks passed".to_owned())
 }

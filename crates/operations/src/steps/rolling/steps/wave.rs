@@ -1,23 +1,29 @@
-//! The step for nodes that are worked on together: out of service, changed, proven, back in service.
+//! The step for a node, or for nodes that share the budget: out of service, changed, proven, back in service.
 
 use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{LOOKS, PAUSE, SharedStep, StepCheck, StepFailure};
 use crate::facts::node::api;
-use crate::steps::rolling::{RollingContext, RollingTarget, names};
+use crate::steps::rolling::{RollingContext, RollingTarget, names, sliding_window};
 use crate::steps::{drain, maintenance_cordon, readiness, supervise};
-use futures::future::join_all;
-use kopsrun_cluster::machine::ComponentKind;
-use std::collections::BTreeMap;
+use crate::wording::list_some;
+use kopsrun_journal::EventSink;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How far this run has come with a node that isn't done, for taking it back.
-#[derive(Clone)]
+/// The id of a step names at most so many nodes.
+const NAMES_IN_ID: usize = 10;
+
+/// How far this run has come with a node, for taking it back.
+#[derive(Clone, PartialEq)]
 enum NodeProgress {
     Held,
     /// Its software isn't what it was; why it isn't as it should be.
     Changed(String),
+    /// It was seen changed and in service, and is not looked at again: the other nodes may take hours.
+    Done,
 }
 
 struct NodeWave {
@@ -25,7 +31,7 @@ struct NodeWave {
     rollout: Arc<RollingContext>,
     targets: Vec<RollingTarget>,
     /// By host.
-    half_way: Mutex<BTreeMap<String, NodeProgress>>,
+    progress: Mutex<BTreeMap<String, NodeProgress>>,
 }
 
 /// `what` happens between drain and uncordon.
@@ -48,19 +54,35 @@ pub(crate) fn step(
         id: format!(
             "{}-{}{}",
             rollout.command,
-            names.join("+"),
+            identify_nodes(&names),
             rollout.step_suffix
         ),
         rollout: Arc::clone(rollout),
         targets,
-        half_way: Mutex::default(),
+        progress: Mutex::default(),
     };
     StepDefinition::new(&wave.id, check, run)
         .title(title)
         .sentence(sentence)
         .undo(undo)
-        .undo_only_if(|wave| !wave.lock_progress().is_empty())
+        .undo_only_if(|wave| {
+            let progress = wave.lock_progress();
+            progress.values().any(|one| *one != NodeProgress::Done)
+        })
         .bind_context(&Arc::new(wave))
+}
+
+/// The id is in many events. Other nodes give another id, because a plan that was shown is recognised by it.
+fn identify_nodes(names: &[&str]) -> String {
+    let all = names.join("+");
+    if names.len() <= NAMES_IN_ID {
+        return all;
+    }
+    format!(
+        "{}-nodes-{:.12}",
+        names.len(),
+        hex::encode(Sha256::digest(all))
+    )
 }
 
 impl RollingContext {
@@ -80,17 +102,8 @@ impl RollingContext {
 }
 
 async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
-    let rollout = &*wave.rollout;
     for target in &wave.targets {
-        let is_out = if target.is_node {
-            rollout.is_held(&target.name).await?
-                || readiness::unmet_condition(&rollout.kube, &target.name, &target.ready)
-                    .await?
-                    .is_some()
-        } else {
-            wave.lock_progress().contains_key(&target.host)
-        };
-        if is_out || !rollout.change.is_applied(rollout, target).await? {
+        if !wave.is_done(target).await? {
             return Ok(StepCheck::Needed);
         }
     }
@@ -109,64 +122,34 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
             )
             .await;
     }
-    let question = format!("Continue with {}?", names(&wave.targets).join(", "));
+    let question = format!("Continue with {}?", list_some(names(&wave.targets)));
     if rollout.options.confirm_each && !rollout.cx.site.confirm(question, Vec::new()).await {
         rollout.cx.stop.cancel();
     }
-    if rollout.cx.stop.is_cancelled() {
-        return Err(StepFailure::stopped_by_operator());
-    }
-    rollout.can_take_down(&wave.targets).await?;
-    let restarts = Vec::from_iter(
-        wave.targets
-            .iter()
-            .map(|one| rollout.change.list_restarts(&one.host)),
-    );
-    if rollout.progress.probe_worked.get().is_none() {
-        let mut all = restarts.iter();
-        let touches_pods = all.any(|own| {
-            own.as_ref()
-                .is_none_or(|own| own.contains(&ComponentKind::Kubelet))
-        });
-        let works = touches_pods
-            && rollout
-                .probe(rollout.cx.wait())
-                .works_on_other_nodes()
-                .await;
-        rollout.progress.probe_worked.get_or_init(|| works);
-    }
-    for target in &wave.targets {
-        rollout.check_node_works(target).await?;
-    }
-    if restarts.contains(&None) || wave.targets.iter().any(|target| target.is_node) {
-        rollout.check_workloads(&wave.targets).await?;
-    }
-    let is_in_wave = |host: &str| wave.targets.iter().any(|target| target.host == host);
-    rollout.wait_for_package_managers(is_in_wave).await?;
-    // Those checks may have taken minutes.
-    rollout.can_take_down(&wave.targets).await?;
-    let each = wave.targets.iter().map(|target| async {
-        let result = wave.change_node(target).await;
-        let mut half_way = wave.lock_progress();
-        match (&result, half_way.get_mut(&target.host)) {
-            (Ok(()), _) => drop(half_way.remove(&target.host)),
-            (Err(_), Some(progress)) if rollout.change.has_rolled_back(&target.host) => {
-                *progress = NodeProgress::Held;
-            }
-            (Err(failure), Some(NodeProgress::Changed(why))) => why.clone_from(&failure.message),
-            _ => {}
+    let admit = async |waiting: &BTreeSet<usize>, running: &BTreeSet<usize>| {
+        rollout.cx.wait().check_cancelled()?;
+        let name = |index: &usize| wave.targets[*index].name.as_str();
+        let running = Vec::from_iter(running.iter().map(name));
+        let candidates = Vec::from_iter(waiting.iter().map(name));
+        let chosen = rollout.choose_next(&candidates, &running).await?;
+        let mut next = Vec::from_iter(waiting.iter().copied());
+        next.retain(|index| chosen.contains(name(index)));
+        if !next.is_empty() {
+            let targets = Vec::from_iter(next.iter().map(|index| wave.targets[*index].clone()));
+            rollout.check_before_start(&targets, &running).await?;
         }
-        result
-    });
-    join_all(each).await.into_iter().collect()
+        Ok(next)
+    };
+    let change = async |index: usize| wave.complete_node(&wave.targets[index]).await;
+    sliding_window::change_nodes(wave.targets.len(), admit, change).await
 }
 
 /// Nodes whose software is the old one are in service again. The others wait for a decision.
 async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
-    let (rollout, half_way) = (&*wave.rollout, wave.lock_progress().clone());
+    let (rollout, progress) = (&*wave.rollout, wave.lock_progress().clone());
     let (mut released, mut stuck, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
     for target in &wave.targets {
-        match half_way.get(&target.host) {
+        match progress.get(&target.host) {
             Some(NodeProgress::Held) => {
                 if target.is_node {
                     released.push(maintenance_cordon::release(&rollout.kube, &target.name).await?);
@@ -177,7 +160,7 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
                 stuck.push(target.host.as_str());
                 reasons.push(format!("{}: {why}", target.name));
             }
-            None => {}
+            Some(NodeProgress::Done) | None => {}
         }
     }
     if stuck.is_empty() {
@@ -196,7 +179,67 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
 
 impl NodeWave {
     fn lock_progress(&self) -> MutexGuard<'_, BTreeMap<String, NodeProgress>> {
-        self.half_way.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn is_done(&self, target: &RollingTarget) -> Result<bool, StepFailure> {
+        let rollout = &*self.rollout;
+        let progress = self.lock_progress().get(&target.host).cloned();
+        if progress == Some(NodeProgress::Done) {
+            return Ok(true);
+        }
+        let is_out = if target.is_node {
+            rollout.is_held(&target.name).await?
+                || readiness::unmet_condition(&rollout.kube, &target.name, &target.ready)
+                    .await?
+                    .is_some()
+        } else {
+            progress.is_some()
+        };
+        Ok(!is_out && rollout.change.is_applied(rollout, target).await?)
+    }
+
+    /// The step's own check comes after all nodes: too late for the node that takes the place of this one.
+    async fn complete_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+        let (cx, name) = (&self.rollout.cx, &target.name);
+        let changed = self.change_node(target).await;
+        self.note_result(&target.host, &changed);
+        changed?;
+        if self.targets.len() == 1 {
+            return Ok(());
+        }
+        let look = async || {
+            Ok(match self.is_done(target).await {
+                Ok(true) => Ok(()),
+                Ok(false) => Err("it is not done".to_owned()),
+                Err(why) => Err(why.message),
+            })
+        };
+        let late = |why| {
+            StepFailure::new(format!(
+                "{name} was changed without an error, but the check afterwards says: {why}"
+            ))
+        };
+        let wait = cx.wait().uninterruptible();
+        wait.until(name, (PAUSE, PAUSE * LOOKS), look, late).await?;
+        let mut progress = self.lock_progress();
+        progress.insert(target.host.clone(), NodeProgress::Done);
+        let done = progress.values().filter(|one| **one == NodeProgress::Done);
+        let text = format!("done ({} of {})", done.count(), self.targets.len());
+        cx.inform(Some(&target.host), text);
+        Ok(())
+    }
+
+    fn note_result(&self, host: &str, result: &Result<(), StepFailure>) {
+        let mut all = self.lock_progress();
+        match (result, all.get_mut(host)) {
+            (Ok(()), _) => drop(all.remove(host)),
+            (Err(_), Some(progress)) if self.rollout.change.has_rolled_back(host) => {
+                *progress = NodeProgress::Held;
+            }
+            (Err(failure), Some(NodeProgress::Changed(why))) => why.clone_from(&failure.message),
+            _ => {}
+        }
     }
 
     fn hook_variables<'a>(&'a self, target: &'a RollingTarget) -> HookVariables<'a> {

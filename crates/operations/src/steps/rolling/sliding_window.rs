@@ -1,0 +1,138 @@
+//! The order in time of nodes that share a budget: the next one begins when any other has ended, so a slow node keeps only its own place.
+
+use crate::engine::StepFailure;
+use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeSet;
+use std::pin::pin;
+
+/// Runs `change` once for each node of `0..count`. After a failure no node begins, and those that have begun are brought to their end.
+///
+/// `admit` gets the waiting nodes and the running ones, and returns those that begin now: at least one, if none is running. Its refusal
+/// counts only while none is running, because the running nodes may be its reason.
+///
+/// # Errors
+/// The first failure of `change`, or the refusal.
+pub(super) async fn change_nodes(
+    count: usize,
+    admit: impl AsyncFn(&BTreeSet<usize>, &BTreeSet<usize>) -> Result<Vec<usize>, StepFailure>,
+    change: impl AsyncFn(usize) -> Result<(), StepFailure>,
+) -> Result<(), StepFailure> {
+    let (mut waiting, mut window) = (BTreeSet::from_iter(0..count), WindowState::default());
+    let (mut changes, change) = (FuturesUnordered::new(), &change);
+    while window.failure.is_none() && !waiting.is_empty() {
+        let earlier = window.running.clone();
+        let admitted = {
+            let mut admission = pin!(admit(&waiting, &earlier));
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(end) = changes.next() => window.note_end(end),
+                    admitted = &mut admission => break admitted,
+                }
+            }
+        };
+        let has_room = window.running != earlier;
+        match admitted {
+            _ if window.failure.is_some() => {}
+            Ok(nodes) => {
+                for node in nodes {
+                    waiting.remove(&node);
+                    window.running.insert(node);
+                    changes.push(async move { (node, change(node).await) });
+                }
+                if !has_room && let Some(end) = changes.next().await {
+                    window.note_end(end);
+                }
+            }
+            Err(why) if earlier.is_empty() => return Err(why),
+            Err(_) => {
+                while let Some(end) = changes.next().await {
+                    window.note_end(end);
+                }
+            }
+        }
+    }
+    while let Some(end) = changes.next().await {
+        window.note_end(end);
+    }
+    window.failure.map_or(Ok(()), Err)
+}
+
+#[derive(Default)]
+struct WindowState {
+    running: BTreeSet<usize>,
+    failure: Option<StepFailure>,
+}
+
+impl WindowState {
+    fn note_end(&mut self, (node, result): (usize, Result<(), StepFailure>)) {
+        self.running.remove(&node);
+        self.failure = self.failure.take().or(result.err());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+    use std::time::Duration;
+    use tokio::time::sleep;
+
+    /// Two nodes at a time, on tokio's paused clock. An admission takes 5 s. Returns the events: `+0` for a start, `-0` for an end.
+    async fn trace(
+        seconds: &[u64],
+        failing: Option<usize>,
+        refuses: fn(next: usize, running: usize) -> bool,
+    ) -> String {
+        let events = RefCell::new(Vec::new());
+        let admit = async |waiting: &BTreeSet<usize>, running: &BTreeSet<usize>| {
+            sleep(Duration::from_secs(5)).await;
+            let next = Vec::from_iter(waiting.iter().copied().take(2 - running.len()));
+            if refuses(next[0], running.len()) {
+                return Err(StepFailure::new("refused"));
+            }
+            Ok(next)
+        };
+        let change = async |node: usize| {
+            events.borrow_mut().push(format!("+{node}"));
+            sleep(Duration::from_secs(seconds[node])).await;
+            events.borrow_mut().push(format!("-{node}"));
+            if failing == Some(node) {
+                return Err(StepFailure::new("failed"));
+            }
+            Ok(())
+        };
+        let result = change_nodes(seconds.len(), admit, change).await;
+        let mut events = events.take();
+        events.extend(result.err().map(|why| why.message));
+        events.join(" ")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_node_keeps_only_its_own_place() {
+        let events = trace(&[100, 10, 10, 10], None, |_, _| false).await;
+        assert_eq!(events, "+0 +1 -1 +2 -2 +3 -3 -0");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_place_that_gets_free_during_an_admission_is_filled() {
+        let events = trace(&[12, 10, 100, 10], None, |_, _| false).await;
+        assert_eq!(events, "+0 +1 -1 -0 +2 +3 -3 -2");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_node_begins_after_a_failure_and_none_is_abandoned() {
+        let events = trace(&[100, 10, 10], Some(1), |_, _| false).await;
+        assert_eq!(events, "+0 +1 -1 -0 failed");
+        let during_admission = trace(&[12, 10, 10], Some(0), |_, _| false).await;
+        assert_eq!(during_admission, "+0 +1 -1 -0 failed");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_counts_only_when_no_node_is_running() {
+        let events = trace(&[100, 10, 10], None, |_, running| running > 0).await;
+        assert_eq!(events, "+0 +1 -1 -0 +2 -2");
+        let lasting = trace(&[100, 10, 10], None, |next, _| next == 2).await;
+        assert_eq!(lasting, "+0 +1 -1 -0 refused");
+    }
+}
