@@ -182,6 +182,8 @@ boot() {
   echo 5000000 >"/proc/$$/timerslack_ns"
   while :; do
     code=0
+    # The network outlives the machine. The rules of its last kube-proxy would hide that the next one doesn't work.
+    nsenter --net="/run/netns/$(host_netns "$host")" nft flush ruleset
     # shellcheck disable=SC2046
     SYSTEMD_NSPAWN_LOCK=0 SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --boot --directory="$dir/root" \
       --machine="$host" --hostname="$host" --register=no --keep-unit --network-namespace-path="/run/netns/$(host_netns "$host")" \
