@@ -15,6 +15,10 @@ const REPLACE: [&str; 4] = [
 ];
 const KUBELET: &str = "/etc/kubernetes/kubelet-config.yaml";
 const RUNTIME: &str = "/etc/containerd/config.toml";
+/// A script: why pods didn't work on a machine. The lab is gone when somebody reads a failure.
+const EVIDENCE: &str =
+    "{ tail -n 6 /var/log/pods/*/*/*.log; journalctl -u kubelet -o cat | grep ^E | tail -n 12
+ip -br address; nft list ruleset | grep 'tcp . 53'; } 2>&1 | cut -c -300";
 
 pub fn start_cluster(name: &str, layout: &str, hosts: &[&str]) -> KubeCluster {
     KubeCluster::of_lab(TestLab::with(name, &format!("{layout}-{NEW}"), hosts))
@@ -58,10 +62,10 @@ fn assert_alike(cluster: &KubeCluster, host: &str, peer: &str) {
 
 fn replace_dead_node(cluster: &mut KubeCluster, host: &str, peer: &str) {
     cluster.0.start_newer_machine(host);
-    cluster
-        .0
-        .kopsrun(&["replace-node", host, "--yes", "--accept-new-host-key", host])
-        .says(0, &["are like those of"]);
+    let lab = &cluster.0;
+    let ended = lab.kopsrun(&["replace-node", host, "--yes", "--accept-new-host-key", host]);
+    assert_eq!(ended.code, 0, "{ended}{}", lab.sh(host, EVIDENCE));
+    ended.says(0, &["are like those of"]);
     assert_alike(cluster, host, peer);
 }
 

@@ -6,7 +6,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::node;
-use crate::steps::maintenance_cordon;
+use crate::steps::{maintenance_cordon, readiness};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
@@ -37,7 +37,8 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// `hosts` would first go through all search domains for IPv6, and wait for a DNS server outside of the cluster.
 const ASK: &str = r#"[ -z "$other" ] || nsenter -n -t $pid timeout 3 bash -c ': </dev/tcp/$0/53' "$other" 2>/dev/null || { echo "doesn't reach the DNS pod $other on another node"; exit 0; }
 [ "$dns" = false ] || nsenter -n -t $pid unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/etc/resolv.conf >/etc/resolv.conf &&
-  timeout 4 getent -s dns ahosts kubernetes.default.svc' $root >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
+  timeout 4 getent -s dns ahosts kubernetes.default.svc' $root >/dev/null 2>&1 ||
+  echo "doesn't resolve kubernetes.default.svc with the name server $(sed -n 's/^nameserver //p' $root/etc/resolv.conf | head -n 1)"
 exit 0"#;
 
 /// Each host is asked for its own: none chooses what another runs.
@@ -198,7 +199,12 @@ impl PodProbe<'_> {
             )
             .await;
         self.kube.forget(&pod).await?;
-        shown
+        let Err(mut why) = shown else { return shown };
+        // A new node that fails is removed again, and its pods with it. One of them may have failed since the node was found fit.
+        let any_version = readiness::ReadinessConditions::default();
+        let unmet = readiness::unmet_condition(self.kube, name, &any_version).await;
+        why.hints.extend(unmet.unwrap_or_default());
+        Err(why)
     }
 
     /// The taints are named now: a node that fails is removed again.
