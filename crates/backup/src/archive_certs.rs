@@ -7,7 +7,7 @@ use super::error::BackupError;
 use super::manifest::{
     EtcdFileList, MissingNode, NodeArchive, SetGap, SetManifest, describe_missing,
 };
-use super::seal::pack_set;
+use super::seal::SetPacker;
 use crate::{RolesOfHosts, SetDirectory};
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
@@ -106,7 +106,7 @@ pub async fn take(
         gaps,
     };
     if !seal.is_plain() {
-        manifest = pack_set(&made, manifest, seal).await?;
+        manifest = SetPacker::new(&made, seal).pack_set(manifest).await?;
     }
     made.finish(manifest)
 }

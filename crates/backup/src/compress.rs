@@ -56,7 +56,7 @@ impl<W: Write> Write for HashingWriter<W> {
 
 /// Compresses `plain` into `into`, and encrypts it if there are `recipients`. Returns the digest of the synced file.
 pub(super) fn pack(
-    plain: &mut File,
+    plain: impl Read,
     into: File,
     recipients: &[x25519::Recipient],
 ) -> io::Result<StreamDigest> {
@@ -73,19 +73,19 @@ pub(super) fn pack(
     Ok(passed)
 }
 
-fn compress<W: Write>(plain: &mut File, into: W) -> io::Result<W> {
+fn compress<W: Write>(plain: impl Read, into: W) -> io::Result<W> {
     let mut encoder = zstd::Encoder::new(into, LEVEL)?;
     encoder.include_checksum(true)?;
-    io::copy(plain, &mut encoder)?;
+    copy_in_blocks(plain, &mut encoder)?;
     encoder.finish()
 }
 
 /// Hashes the file as it is on disk, bypassing the page cache where the system allows it.
 pub(super) fn on_disk(path: &Path) -> io::Result<StreamDigest> {
-    let mut file = File::open(path)?;
+    let file = File::open(path)?;
     host::platform::bypass_cache(&file);
     let mut sum = HashingWriter::new(io::sink());
-    io::copy(&mut file, &mut sum)?;
+    copy_in_blocks(file, &mut sum)?;
     Ok(sum.finish().1)
 }
 
@@ -106,8 +106,12 @@ pub(super) fn unpack(
 }
 
 fn decompress(from: impl Read, into: &mut impl Write) -> io::Result<()> {
-    let mut decoder = zstd::Decoder::new(from)?;
-    io::copy(&mut decoder, into).map(drop)
+    copy_in_blocks(zstd::Decoder::new(from)?, into)
+}
+
+/// In blocks of zstd's size. `io::copy` alone makes a system call for each 8 KiB.
+fn copy_in_blocks(from: impl Read, into: &mut impl Write) -> io::Result<()> {
+    io::copy(&mut io::BufReader::with_capacity(128 << 10, from), into).map(drop)
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::fingerprint::{ClusterFingerprint, authorities};
 use super::manifest::{EntryKind, NodeArchive, SetManifest, SnapshotManifest};
-use super::seal::pack_set;
+use super::seal::SetPacker;
 use super::set_gaps::{find_gaps, list_named_files};
 use super::snapshot::{SnapshotMember, snapshot_into};
 use crate::{ControlPlaneArchive, RolesOfHosts, SetDirectory};
@@ -90,9 +90,10 @@ pub async fn take(
     // The servers are archived first, so that the snapshot is at least as new as their files.
     let of_servers = async {
         let archived = archive_all(part, &paths_of, &etcd_files, servers, what.roles, sink).await;
+        let packer = Some(SetPacker::new(&made, what.seal));
         let snapshot = match what.origin {
             SnapshotSource::Member { etcd, source } => {
-                snapshot_into(part, etcd, source, sink).await?
+                snapshot_into(part, etcd, source, packer, sink).await?
             }
             SnapshotSource::File {
                 path,
@@ -100,7 +101,7 @@ pub async fn take(
             } => {
                 let place = part.entry(&manifest.file);
                 fs::rename(path, &place).map_err(BackupError::io(&place))?;
-                *manifest
+                (*manifest, packer)
             }
         };
         Ok::<_, BackupError>((archived, snapshot))
@@ -116,7 +117,7 @@ pub async fn take(
         let archived = archive_all(part, &paths_of, &etcd_files, nodes, what.roles, sink).await;
         Ok((archived, etcd_files, added))
     };
-    let (((mut nodes, mut missing), snapshot), (archived, more_etcd_files, more_added)) =
+    let (((mut nodes, mut missing), (snapshot, packer)), (archived, more_etcd_files, more_added)) =
         tokio::try_join!(of_servers, of_workers)?;
     nodes.extend(archived.0);
     missing.extend(archived.1);
@@ -161,7 +162,9 @@ pub async fn take(
         .gaps
         .extend(find_etcd_gaps(&manifest.nodes, &etcd_files));
     warn_of_gaps(&manifest.gaps, sink);
-    manifest = pack_set(&made, manifest, what.seal).await?;
+    if let Some(packer) = packer {
+        manifest = packer.pack_set(manifest).await?;
+    }
     made.finish(manifest)
 }
 

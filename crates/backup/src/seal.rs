@@ -6,73 +6,110 @@ use super::encryption::{DecryptionKeys, SetEncryption};
 use super::error::BackupError;
 use super::manifest::{SetManifest, SetRecipients, StoredFile};
 use super::set_directory::SetDirectory;
+use age::x25519;
 use kopsrun_safe_types::foreign::{FileName, JoinName};
 use std::fs::{self, File};
-use std::path::Path;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
-/// Runs [`pack_all`] on a blocking thread.
-pub(super) async fn pack_set(
-    IncompleteSet {
-        part, directory, ..
-    }: &IncompleteSet,
-    manifest: SetManifest,
-    seal: &SetEncryption,
-) -> Result<SetManifest, BackupError> {
-    let (within, directory, seal) = (part.clone(), directory.clone(), seal.clone());
-    tokio::task::spawn_blocking(move || pack_all(&within, directory, manifest, &seal))
-        .await
-        .map_err(std::io::Error::other)
-        .map_err(BackupError::io(part))?
+/// Packs the files of one new set.
+pub(crate) struct SetPacker {
+    part: PathBuf,
+    directory: SetDirectory,
+    seal: SetEncryption,
+    /// Known from the first file on: for a passphrase, the set gets a key of its own then.
+    recipients: Option<Vec<x25519::Recipient>>,
+    stored: Vec<StoredFile>,
 }
 
-/// Pack every file, read it back, remove the plain one.
-pub(crate) fn pack_all(
-    part: &Path,
-    directory: SetDirectory,
-    mut manifest: SetManifest,
-    seal: &SetEncryption,
-) -> Result<SetManifest, BackupError> {
-    let recipients = seal.begin(part)?;
-    let encryption = match seal {
-        SetEncryption::Open => None,
-        SetEncryption::Recipients(_) | SetEncryption::Identities { .. } => {
-            Some(SetRecipients::Recipients)
+/// Runs `work` on a blocking thread. `path` is named if the thread fails.
+pub(crate) async fn run_blocking<T: Send + 'static>(
+    path: &Path,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, BackupError> {
+    let ended = tokio::task::spawn_blocking(work).await;
+    ended
+        .map_err(std::io::Error::other)
+        .map_err(BackupError::io(path))
+}
+
+impl SetPacker {
+    pub(crate) fn new(made: &IncompleteSet, seal: &SetEncryption) -> Self {
+        Self {
+            part: made.part.clone(),
+            directory: made.directory.clone(),
+            seal: seal.clone(),
+            recipients: None,
+            stored: Vec::new(),
         }
-        SetEncryption::Passphrase(_) => Some(SetRecipients::Passphrase),
-    };
-    let snapshot = manifest.snapshot.iter().map(|s| (&s.file, &s.sha256));
-    let nodes = manifest.nodes.iter().map(|n| (&n.archive, &n.sha256));
-    let files: Vec<(FileName, String)> = snapshot
-        .chain(nodes)
-        .map(|(name, sum)| (name.clone(), sum.clone()))
-        .collect();
-    for (name, _) in &files {
-        let plain = part.entry(name);
+    }
+
+    /// Writes the packed form of the set's file `name`. The plain file stays until [`Self::pack_all`].
+    pub(crate) fn pack_file(
+        &mut self,
+        name: &FileName,
+        content: impl Read,
+    ) -> Result<(), BackupError> {
+        let recipients = match &mut self.recipients {
+            Some(recipients) => recipients,
+            none => none.insert(self.seal.begin(&self.part)?),
+        };
+        let encryption = match self.seal {
+            SetEncryption::Open => None,
+            SetEncryption::Recipients(_) | SetEncryption::Identities { .. } => {
+                Some(SetRecipients::Recipients)
+            }
+            SetEncryption::Passphrase(_) => Some(SetRecipients::Passphrase),
+        };
         let file = match encryption {
             None => format!("{name}.zst"),
             Some(_) => format!("{name}.zst.age"),
         };
-        let path = part.entry(&file);
-        let mut from = File::open(&plain).map_err(BackupError::io(&plain))?;
-        let written = compress::pack(&mut from, private_file(&path)?, &recipients)
+        let path = self.part.entry(&file);
+        let written = compress::pack(content, private_file(&path)?, recipients)
             .map_err(BackupError::io(&path))?;
-        fs::remove_file(&plain).map_err(BackupError::io(&plain))?;
-        manifest.stored.push(StoredFile {
+        self.stored.push(StoredFile {
             of: name.clone(),
             file: FileName::made_of(&file),
             size: written.size,
             sha256: written.sha256,
             encryption,
         });
+        Ok(())
     }
-    let keys = seal.decryption_keys();
-    let set = BackupSet {
-        dir: part.to_owned(),
-        manifest,
-        directory,
-    };
-    read_back(&set, &files, &keys)?;
-    Ok(set.manifest)
+
+    /// Runs [`Self::pack_all`] on a blocking thread.
+    pub(crate) async fn pack_set(self, manifest: SetManifest) -> Result<SetManifest, BackupError> {
+        run_blocking(&self.part.clone(), move || self.pack_all(manifest)).await?
+    }
+
+    /// Packs the files that are left, removes the plain ones, and reads all back.
+    pub(crate) fn pack_all(
+        mut self,
+        mut manifest: SetManifest,
+    ) -> Result<SetManifest, BackupError> {
+        let snapshot = manifest.snapshot.iter().map(|s| (&s.file, &s.sha256));
+        let nodes = manifest.nodes.iter().map(|n| (&n.archive, &n.sha256));
+        let files: Vec<(FileName, String)> = snapshot
+            .chain(nodes)
+            .map(|(name, sum)| (name.clone(), sum.clone()))
+            .collect();
+        for (name, _) in &files {
+            let plain = self.part.entry(name);
+            if self.stored.iter().all(|one| one.of != *name) {
+                self.pack_file(name, File::open(&plain).map_err(BackupError::io(&plain))?)?;
+            }
+            fs::remove_file(&plain).map_err(BackupError::io(&plain))?;
+        }
+        manifest.stored = self.stored;
+        let set = BackupSet {
+            dir: self.part,
+            manifest,
+            directory: self.directory,
+        };
+        read_back(&set, &files, &self.seal.decryption_keys())?;
+        Ok(set.manifest)
+    }
 }
 
 /// Checks that each file unpacks to its original content. If only public keys are known, it checks the encrypted bytes on disk instead.

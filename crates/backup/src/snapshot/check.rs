@@ -6,6 +6,7 @@ use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::thread::JoinHandle;
 
 /// etcd puts the SHA-256 of the database behind it (etcd server/etcdserver/api/v3rpc, `Snapshot`).
 pub(super) const SEAL: u64 = 32;
@@ -31,34 +32,44 @@ pub struct CheckedSnapshot {
 /// The file has no checksum (it is a copied database, not a snapshot), the checksum is wrong, or the database is damaged.
 pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
-    let mut file = File::open(path).map_err(reading)?;
-    let size = file.metadata().map_err(reading)?.len();
-    if size % SECTOR != SEAL {
-        return Err(BoltError::new(format!(
-            "its size of {size} bytes is not valid for a snapshot with a checksum: it is truncated, \
-             or a copy of a member's database file"
-        )));
+    let file = File::open(path).map_err(reading)?;
+    ChecksumPass::start(file).check_file(path)
+}
+
+/// The pass that verifies the checksum, on its own thread. It can begin while the snapshot still arrives.
+pub(super) struct ChecksumPass(JoinHandle<Result<String, BoltError>>);
+
+impl ChecksumPass {
+    pub(super) fn start(content: impl Read + Send + 'static) -> Self {
+        Self(std::thread::spawn(|| verify_trailing_hash(content)))
     }
-    let walk = File::open(path).map_err(reading)?;
-    let mut reader = KeyspaceReader::default();
-    let (sha256, walked) = std::thread::scope(|scope| {
-        let sealed = scope.spawn(move || verify_trailing_hash(&mut file, size));
+
+    /// The rest of [`check`], once the file with that content is complete.
+    pub(super) fn check_file(self, path: &Path) -> Result<CheckedSnapshot, BoltError> {
+        let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
+        let file = File::open(path).map_err(reading)?;
+        let size = file.metadata().map_err(reading)?.len();
+        if size % SECTOR != SEAL {
+            return Err(BoltError::new(format!(
+                "its size of {size} bytes is not valid for a snapshot with a checksum: it is truncated, \
+             or a copy of a member's database file"
+            )));
+        }
+        let mut reader = KeyspaceReader::default();
         let walked =
-            BoltFile::open(walk, size - SEAL).and_then(|mut store| store.walk(&mut reader));
-        let sealed = sealed.join();
+            BoltFile::open(file, size - SEAL).and_then(|mut store| store.walk(&mut reader));
         let ended = |_| Err(BoltError::new("it couldn't be read to its end"));
-        (sealed.unwrap_or_else(ended), walked)
-    });
-    // A wrong checksum is reported first, because structural damage is only its consequence.
-    let sha256 = sha256?;
-    walked?;
-    Ok(CheckedSnapshot {
-        size,
-        sha256,
-        members: reader.members().to_vec(),
-        cluster: std::mem::take(&mut reader.cluster),
-        summary: reader.finish()?,
-    })
+        // A wrong checksum is reported first, because structural damage is only its consequence.
+        let sha256 = self.0.join().unwrap_or_else(ended)?;
+        walked?;
+        Ok(CheckedSnapshot {
+            size,
+            sha256,
+            members: reader.members().to_vec(),
+            cluster: std::mem::take(&mut reader.cluster),
+            summary: reader.finish()?,
+        })
+    }
 }
 
 /// The state that is stored in a member's database.
@@ -100,21 +111,18 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
 }
 
 /// Verifies the checksum at the file's end, and returns the hash of the whole file.
-fn verify_trailing_hash(file: &mut File, size: u64) -> Result<String, BoltError> {
+fn verify_trailing_hash(mut content: impl Read) -> Result<String, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let mut sum = Sha256::new();
-    let mut buffer = vec![0; 1 << 20];
-    let mut left = size - SEAL;
-    while left > 0 {
-        let length = usize::try_from(left)
-            .unwrap_or(usize::MAX)
-            .min(buffer.len());
-        file.read_exact(&mut buffer[..length]).map_err(reading)?;
-        sum.update(&buffer[..length]);
-        left -= length as u64;
+    let (mut buffer, mut held) = (vec![0; 256 << 10], 0);
+    while let count @ 1.. = content.read(&mut buffer[held..]).map_err(reading)? {
+        // The last bytes so far may be the checksum.
+        let end = held + count;
+        held = end.min(Sha256::output_size());
+        sum.update(&buffer[..end - held]);
+        buffer.copy_within(end - held..end, 0);
     }
-    let mut seal = [0; 32];
-    file.read_exact(&mut seal).map_err(reading)?;
+    let seal = &buffer[..held];
     if sum.clone().finalize().as_slice() != seal {
         return Err(BoltError::new(
             "its content doesn't match the checksum at its end: bytes were changed",
@@ -144,6 +152,22 @@ mod tests {
         let mut reader = KeyspaceReader::default();
         BoltFile::open(file, bytes.len() as u64 - SEAL)?.walk(&mut reader)?;
         reader.finish()
+    }
+
+    #[test]
+    fn the_checksum_may_arrive_in_pieces() {
+        let mut whole = sample();
+        let wanted = hex::encode(Sha256::digest(&whole));
+        for at in [1, 33, whole.len() - 32, whole.len() - 1] {
+            let (first, rest) = whole.split_at(at);
+            assert_eq!(
+                verify_trailing_hash(first.chain(rest)).as_ref(),
+                Ok(&wanted)
+            );
+            assert!(verify_trailing_hash(first).is_err());
+        }
+        whole[5000] ^= 1;
+        assert!(verify_trailing_hash(&whole[..]).is_err());
     }
 
     /// Bypasses the checksum, which would hide most damage from the page reader.

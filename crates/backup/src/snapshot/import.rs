@@ -5,7 +5,7 @@ use super::{FILE, check};
 use crate::SetDirectory;
 use crate::backup_set::{IncompleteSet, private_file};
 use crate::manifest::{MemberThen, SetManifest, SnapshotManifest};
-use crate::seal::pack_all;
+use crate::seal::SetPacker;
 use crate::{BackupError, BackupSet, ClusterFingerprint, SetEncryption};
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::{kube_object, wal::WalIdentity};
@@ -98,7 +98,7 @@ pub fn import(
         gaps: Vec::new(),
     };
     if !seal.is_plain() {
-        manifest = pack_all(&made.part, root.clone(), manifest, seal)?;
+        manifest = SetPacker::new(&made, seal).pack_all(manifest)?;
     }
     made.finish(manifest)
 }

@@ -2,6 +2,7 @@
 
 mod bbolt;
 mod check;
+mod growing_file;
 mod import;
 mod keyspace;
 pub mod objects;

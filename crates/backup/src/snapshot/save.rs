@@ -1,13 +1,14 @@
 //! Saves a snapshot as a set of its own. The set gets its name only after the file was read back.
 
-use super::check::check;
+use super::check::{CheckedSnapshot, ChecksumPass};
+use super::growing_file::GrowingFile;
 use crate::SetDirectory;
 use crate::backup_set::{BackupSet, IncompleteSet, private_file};
 use crate::encryption::SetEncryption;
 use crate::error::BackupError;
 use crate::manifest::{HashKv, MemberComparison, MemberThen, SetManifest, SnapshotManifest};
 use crate::progress::ProgressMeter;
-use crate::seal::pack_set;
+use crate::seal::{SetPacker, run_blocking};
 use jiff::Timestamp;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
@@ -165,6 +166,8 @@ pub async fn take_with_encryption(
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "etcd", taken)?;
     let IncompleteSet { set, part, .. } = &made;
+    let packer = (!seal.is_plain()).then(|| SetPacker::new(&made, seal));
+    let (snapshot, packer) = snapshot_into(part, etcd, source, packer, sink).await?;
     let mut manifest = SetManifest {
         version: 1,
         set: set.clone(),
@@ -172,40 +175,74 @@ pub async fn take_with_encryption(
         paths: Vec::new(),
         nodes: Vec::new(),
         missing: Vec::new(),
-        snapshot: Some(snapshot_into(part, etcd, source, sink).await?),
+        snapshot: Some(snapshot),
         cluster: None,
         kubernetes_version: None,
         stored: Vec::new(),
         gaps: Vec::new(),
     };
-    if !seal.is_plain() {
-        manifest = pack_set(&made, manifest, seal).await?;
+    if let Some(packer) = packer {
+        manifest = packer.pack_set(manifest).await?;
     }
     made.finish(manifest)
 }
 
-/// Takes a snapshot into a directory, checks it, and returns its manifest entry.
+/// Takes a snapshot into a directory, checks it, and returns its manifest entry. It is hashed, and packed if there is a `packer`, while
+/// it arrives.
 pub(crate) async fn snapshot_into(
     dir: &Path,
     etcd: &EtcdCluster,
     source: &SnapshotMember,
+    packer: Option<SetPacker>,
     sink: &dyn EventSink,
-) -> Result<SnapshotManifest, BackupError> {
+) -> Result<(SnapshotManifest, Option<SetPacker>), BackupError> {
     let path = dir.join(FILE);
-    let mut file = tokio::fs::File::from_std(private_file(&path)?);
-    let meter = ProgressMeter::new(sink, "");
-    etcd.snapshot(&source.member, &mut file, &|done, total| {
-        meter.report_progress(done, total);
-    })
-    .await
-    .map_err(BackupError::Snapshot)?;
-    file.sync_all().await.map_err(BackupError::io(&path))?;
-    drop(file);
-    let read = path.clone();
-    let checked = tokio::task::spawn_blocking(move || check(&read))
+    let file = tokio::fs::File::from_std(private_file(&path)?);
+    // Each write goes to another thread, and etcd sends pieces of 32 KiB.
+    let mut file = tokio::io::BufWriter::with_capacity(1 << 20, file);
+    let growing = GrowingFile::default();
+    let follow = || growing.open_follower(&path).map_err(BackupError::io(&path));
+    let (checksum, is_kept) = (ChecksumPass::start(follow()?), packer.is_none());
+    let pack = async {
+        let Some(mut packer) = packer else {
+            return Ok(None);
+        };
+        let (name, content) = (FileName::made_of(FILE), follow()?);
+        let work = move || packer.pack_file(&name, content).map(|()| Some(packer));
+        run_blocking(&path, work).await?
+    };
+    let receive = async {
+        let meter = ProgressMeter::new(sink, "");
+        etcd.snapshot(&source.member, &mut file, &|done, total| {
+            meter.report_progress(done, total);
+        })
         .await
-        .map_err(std::io::Error::other)
-        .map_err(BackupError::io(&path))?;
+        .map_err(BackupError::Snapshot)?;
+        growing.mark_complete();
+        let sync = async {
+            if is_kept {
+                file.get_ref()
+                    .sync_all()
+                    .await
+                    .map_err(BackupError::io(&path))?;
+            }
+            Ok(())
+        };
+        let describe = async {
+            let read = path.clone();
+            let checked = run_blocking(&path, move || checksum.check_file(&read)).await?;
+            describe_snapshot(etcd, source, checked).await
+        };
+        Ok(tokio::try_join!(describe, sync)?.0)
+    };
+    tokio::try_join!(receive, pack)
+}
+
+async fn describe_snapshot(
+    etcd: &EtcdCluster,
+    source: &SnapshotMember,
+    checked: Result<CheckedSnapshot, super::BoltError>,
+) -> Result<SnapshotManifest, BackupError> {
     let unsound = |reason| BackupError::Unsound {
         member: source.member.label().to_owned(),
         reason,
