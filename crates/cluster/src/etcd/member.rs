@@ -120,6 +120,12 @@ impl ClusterView {
         voters.filter(|s| s.status.is_some()).count() >= self.voters().quorum()
     }
 
+    /// In bytes. None: no member reports a status.
+    pub fn largest_database(&self) -> Option<i64> {
+        let statuses = self.members.iter().filter_map(|seen| seen.status.as_ref());
+        statuses.map(|status| status.db_size).max()
+    }
+
     /// Whether any member has raised an alarm of this kind: `NOSPACE` or `CORRUPT`.
     pub fn has_alarm(&self, kind: &str) -> bool {
         self.alarms.iter().any(|alarm| alarm.starts_with(kind))

@@ -217,8 +217,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
             ),
         );
     }
-    let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
-    let largest = statuses.map(|status| status.db_size).max();
+    let largest = view.largest_database();
     if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
         let message = format!(
             "the database size is {} MiB: etcd refuses writes at its quota of {} MiB",

@@ -11,6 +11,10 @@ use kopsrun_backup::BackupSet;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::{EtcdCluster, EtcdMember, RemoteHost};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Bytes a second at which a learner has to get and load the database: less than half of a link of 100 Mbit/s.
+const SLOWEST_TRANSFER: u64 = 5 << 20;
 
 /// How a healthy member is set up; the new one becomes the same.
 pub(super) struct TemplateMember {
@@ -68,6 +72,13 @@ pub(super) struct MembershipContext {
 }
 
 impl MembershipContext {
+    /// `limit`, and time for the largest database: a learner shows no progress while it gets that from the leader.
+    pub(super) async fn allow_for_database(&self, limit: Duration) -> Duration {
+        let view = self.etcd.cluster_view().await;
+        let size = view.ok().and_then(|view| view.largest_database());
+        limit + Duration::from_secs(size.unwrap_or(0).unsigned_abs() / SLOWEST_TRANSFER)
+    }
+
     /// The member that lives at home now, when it isn't the old one.
     pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, StepFailure> {
         let members = self.etcd.members().await?;

@@ -46,6 +46,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 }
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    let limit = member_change.allow_for_database(STALLED).await;
     let mut wait = member_change.cx.wait().begin("the learner");
     let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
     loop {
@@ -61,12 +62,12 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
             }
             reason = format!("{lag} entries behind{}", eta(wait.duration(), first, lag));
         }
-        if nearer.elapsed() > STALLED {
+        if nearer.elapsed() > limit {
             return Err(match result {
                 Err(why) => why,
                 Ok(_) => StepFailure::new(format!(
                     "the learner has made no progress for {} s and is {least} entries behind",
-                    STALLED.as_secs()
+                    limit.as_secs()
                 ))
                 .hint("writes arrive faster than the learner applies them: check its disk, or reduce the load on the cluster"),
             });

@@ -74,6 +74,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     } else {
         START
     };
+    let limit = member_change.allow_for_database(limit).await;
     while !matches!(check(member_change).await?, StepCheck::Done(_)) {
         if wait.duration() > limit {
             return Err(didnt_start(member_change, limit).await);
