@@ -7,6 +7,7 @@ use crate::machines::kubernetes::{
 use crate::machines::{TestLab, every_step};
 
 const LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const FOUR_WORKERS: [&str; 5] = ["node1", "node4", "node5", "node6", "node7"];
 
 /// What is given to every upgrade here. Nobody watches a node for longer than it takes to be fit.
 fn upgrade<'a>(more: &[&'a str]) -> Vec<&'a str> {
@@ -91,8 +92,7 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
 #[test]
 #[ignore = "make test-full"]
 fn a_slow_worker_does_not_hold_up_the_others() {
-    let nodes = ["node1", "node4", "node5", "node6", "node7"];
-    let cluster = KubeCluster::on("upgrade-slow", OLD, &nodes);
+    let cluster = KubeCluster::on("upgrade-slow", OLD, &FOUR_WORKERS);
     let lab = &cluster.0;
     provide_new_version(lab);
     // node4 is the canary. node5 has its place, without a cordon yet, until node7 has its new version.
@@ -131,7 +131,33 @@ fn a_slow_worker_does_not_hold_up_the_others() {
         "two at a time"
     );
     assert_eq!(cluster.kubelets(), [NEW; 5].join(" "));
-    ClusterCheck::new(&cluster, &nodes[..1], &nodes).assert_healthy("an upgrade");
+    ClusterCheck::new(&cluster, &PLANES[..1], &FOUR_WORKERS).assert_healthy("an upgrade");
+}
+
+#[test]
+#[ignore = "it waits for time limits: make test-long"]
+fn a_worker_that_fails_after_its_upgrade_stops_the_others() {
+    let cluster = KubeCluster::on("upgrade-late", OLD, &FOUR_WORKERS);
+    let lab = &cluster.0;
+    provide_new_version(lab);
+    // Kubernetes notices it after 24 s. The budget then has room for node7.
+    lab.write(
+        "after.yml",
+        "
+- shell: systemctl stop kubelet; sleep 45
+  delegate_to: node4
+  when: kopsrun_node in ['node5', 'node6']
+",
+    );
+    lab.kopsrun(&upgrade(&[
+        "--without-backup",
+        "--without-trial",
+        "--max-unavailable=2",
+        "--after-node=after.yml",
+    ]))
+    .says(2, &["NotReady since their change: node4"]);
+    assert_eq!(cluster.kubelets(), [NEW, NEW, NEW, NEW, OLD].join(" "));
+    assert!(!cluster.cordoned("node7"));
 }
 
 fn what_would_break_is_refused(cluster: &KubeCluster) {

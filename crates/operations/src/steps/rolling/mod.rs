@@ -179,6 +179,8 @@ pub(crate) struct RolloutProgress {
     probe_worked: OnceLock<bool>,
     /// By node: the workloads that had pods there, until they were seen to be back.
     moved: tokio::sync::Mutex<BTreeMap<String, BTreeSet<String>>>,
+    /// The names of the workers that were changed and proven, and not begun again.
+    finished: tokio::sync::Mutex<BTreeSet<String>>,
 }
 
 impl RollingContext {

@@ -11,10 +11,11 @@ use crate::facts::workloads::workload_name;
 use crate::facts::{control_plane, node};
 use crate::steps::drain::takes_pods;
 use crate::steps::{maintenance_cordon, outcome, readiness};
+use crate::wording::list_some;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
-use kopsrun_cluster::kube::{Node, taints};
+use kopsrun_cluster::kube::{Node, is_ready, taints};
 use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +25,7 @@ const SETTLE: Duration = Duration::from_secs(120);
 /// A scheduler exits when it loses its Lease, and is started again.
 const RESTART: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
+const NEXT_STEP: &str = "the cluster to allow the next step";
 
 impl RollingContext {
     /// Those of `waiting` for which the budget has room beside `running`, all by their names. If none is running and there is no room,
@@ -43,7 +45,7 @@ impl RollingContext {
             };
             let wait = self.cx.wait();
             let members = wait
-                .until("an API server", (PAUSE, SETTLE), look, StepFailure::new)
+                .until(NEXT_STEP, (PAUSE, SETTLE), look, StepFailure::new)
                 .await?;
             next = self.options.budget.wave(&members);
             // Nodes that are out already cost no budget, but a cordoned one still has its pods.
@@ -57,12 +59,23 @@ impl RollingContext {
     }
 
     /// A running node counts as out of service, also before its cordon and during its soak time.
+    ///
+    /// # Errors
+    /// A finished worker is not Ready. The budget may have room, but the change may be what has broken it.
     async fn read_budget(
         &self,
         waiting: &[&str],
         running: &[&str],
     ) -> Result<Vec<BudgetNode>, StepFailure> {
         let (site, all) = (&self.cx.site, self.kube.nodes().await?);
+        let finished = self.progress.finished.lock().await;
+        let unready = all.iter().filter(|one| !is_ready(one)).map(node::name);
+        let broken = list_some(unready.filter(|name| finished.contains(*name)));
+        if !broken.is_empty() {
+            return Err(StepFailure::new(format!(
+                "no further node is begun, because these are NotReady since their change: {broken}"
+            )));
+        }
         let mut members = budget_nodes(site, &all, &groups::control_plane_hosts(site), waiting);
         for member in &mut members {
             member.serves &= !running.contains(&member.name.as_str());
@@ -242,12 +255,7 @@ impl RollingContext {
         let late = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
         self.cx
             .wait()
-            .until(
-                "the cluster to allow the next step",
-                (PAUSE, SETTLE),
-                look,
-                late,
-            )
+            .until(NEXT_STEP, (PAUSE, SETTLE), look, late)
             .await
     }
 

@@ -108,7 +108,12 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
         }
     }
     wave.lock_progress().clear();
-    Ok(StepCheck::Done("healthy".to_owned()))
+    let how = if wave.targets.len() == 1 {
+        "healthy"
+    } else {
+        "each was healthy at its end"
+    };
+    Ok(StepCheck::Done(how.to_owned()))
 }
 
 /// One node that fails doesn't stop the others in the middle.
@@ -202,9 +207,14 @@ impl NodeWave {
     /// The step's own check comes after all nodes: too late for the node that takes the place of this one.
     async fn complete_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
         let (cx, name) = (&self.rollout.cx, &target.name);
+        let finished = &self.rollout.progress.finished;
+        finished.lock().await.remove(name);
         let changed = self.change_node(target).await;
         self.note_result(&target.host, &changed);
         changed?;
+        if !target.plane {
+            finished.lock().await.insert(name.clone());
+        }
         if self.targets.len() == 1 {
             return Ok(());
         }
