@@ -90,6 +90,45 @@ fn a_set_holds_a_cluster_and_proves_it() {
     crate::backup_api_server::a_set_follows_the_api_servers_flags(&lab);
 }
 
+#[test]
+#[ignore = "make test-full"]
+fn the_snapshot_is_stored_while_a_worker_hangs() {
+    let mut lab = TestLab::with_etcd("hanging-worker", "35");
+    fill(&lab);
+    lab.more(&["node4"]);
+    lab.write_inventory();
+    lab.run(&["freeze", "node4"]);
+    let file = lab.write("passphrase", "correct horse battery staple");
+    let key = ["--passphrase-file", file.to_str().expect("text")];
+    let list_snapshots = || {
+        let entries = fs::read_dir(backups(&lab)).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        Vec::from_iter(names.filter(|name| name.starts_with("etcd-")))
+    };
+    let start_until_stored = |count| {
+        let mut run = lab.start(&[&["backup", "create", "--timeout", "120"][..], &key].concat());
+        while list_snapshots().len() < count {
+            assert_eq!(run.try_wait().expect("a state"), None);
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        run
+    };
+    let mut killed = start_until_stored(1);
+    killed.kill().expect("SIGKILL");
+    killed.wait().expect("it ends");
+    let kept = list_snapshots();
+    assert!(sealed(&backups(&lab).join(&kept[0])));
+
+    let mut second = start_until_stored(2);
+    lab.run(&["thaw", "node4"]);
+    second.wait().expect("it ends");
+    assert_eq!(list_snapshots(), kept);
+    for set in [&kept[0], &sets(&lab)[0]] {
+        lab.succeed(&[&["backup", "drill", set, "--etcd-only"][..], &key].concat())
+            .says(0, &["VERIFIED", "30 keys"]);
+    }
+}
+
 /// It is at revision 1, and nothing in its snapshot says so.
 fn an_etcd_without_any_key_is_proven_too(lab: &TestLab) {
     lab.succeed(&["backup", "create"])

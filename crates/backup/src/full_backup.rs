@@ -20,6 +20,12 @@ use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// A checked snapshot waits so long for the workers. Then it is stored without them.
+const WORKERS_GRACE: Duration = Duration::from_secs(2);
 
 /// Where the snapshot of a set comes from.
 pub enum SnapshotSource<'a> {
@@ -59,7 +65,7 @@ pub struct NodeSources {
 }
 
 /// Takes a complete set under `root`. The set appears only after all files were read back and compared. Its manifest names the nodes that
-/// couldn't be read.
+/// couldn't be read. While slow workers are waited for, the snapshot is a set of its own, which stays if this fails or is given up.
 ///
 /// # Errors
 /// No node can be read, the snapshot fails or is invalid, or the set can't be written and read back.
@@ -87,13 +93,21 @@ pub async fn take(
             .map(|named| named.file.to_string());
         what.paths.iter().cloned().chain(extra).collect()
     };
+    let (workers_end, mut early_set) = (Notify::new(), None);
     // The servers are archived first, so that the snapshot is at least as new as their files.
     let of_servers = async {
         let archived = archive_all(part, &paths_of, &etcd_files, servers, what.roles, sink).await;
         let packer = Some(SetPacker::new(&made, what.seal));
         let snapshot = match what.origin {
             SnapshotSource::Member { etcd, source } => {
-                snapshot_into(part, etcd, source, packer, sink).await?
+                let (snapshot, packer) = snapshot_into(part, etcd, source, packer, sink).await?;
+                let is_waiting = timeout(WORKERS_GRACE, workers_end.notified())
+                    .await
+                    .is_err();
+                if let Some(packer) = packer.as_ref().filter(|_| is_waiting) {
+                    early_set = store_snapshot(root, packer, &snapshot, taken, sink).await;
+                }
+                (snapshot, packer)
             }
             SnapshotSource::File {
                 path,
@@ -115,6 +129,7 @@ pub async fn take(
         } = what.workers.await;
         let paths_of = |_: &str| worker_paths.to_vec();
         let archived = archive_all(part, &paths_of, &etcd_files, nodes, what.roles, sink).await;
+        workers_end.notify_one();
         Ok((archived, etcd_files, added))
     };
     let (((mut nodes, mut missing), (snapshot, packer)), (archived, more_etcd_files, more_added)) =
@@ -165,7 +180,39 @@ pub async fn take(
     if let Some(packer) = packer {
         manifest = packer.pack_set(manifest).await?;
     }
-    made.finish(manifest)
+    let complete = made.finish(manifest)?;
+    if let Some(Err(why)) = early_set.map(|set| set.remove()) {
+        sink.warn(None, format!("a second copy of the snapshot stays: {why}"));
+    }
+    Ok(complete)
+}
+
+/// A failure is only a warning, because the complete set may still succeed.
+async fn store_snapshot(
+    root: &SetDirectory,
+    packer: &SetPacker,
+    snapshot: &SnapshotManifest,
+    taken: Timestamp,
+    sink: &dyn EventSink,
+) -> Option<BackupSet> {
+    let store = async {
+        let made = IncompleteSet::new(root, "etcd", taken)?;
+        let manifest = SetManifest::from_snapshot(&made.set, taken, snapshot.clone());
+        packer.publish_packed(made, manifest).await
+    };
+    let warn = |why| {
+        sink.warn(
+            None,
+            format!("the snapshot has to wait for the workers: {why}"),
+        );
+    };
+    let set = store.await.map_err(warn).ok()?;
+    let name = &set.manifest.set;
+    sink.inform(
+        None,
+        format!("waiting for the workers; until then the snapshot is stored as {name}"),
+    );
+    Some(set)
 }
 
 /// Returns the image tag in the first API server manifest.

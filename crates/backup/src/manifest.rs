@@ -273,6 +273,23 @@ pub enum EntryKind {
 }
 
 impl SetManifest {
+    /// Of a set that has only this snapshot, not yet packed.
+    pub(crate) fn from_snapshot(set: &str, taken: Timestamp, snapshot: SnapshotManifest) -> Self {
+        Self {
+            version: 1,
+            set: set.to_owned(),
+            taken,
+            paths: Vec::new(),
+            nodes: Vec::new(),
+            missing: Vec::new(),
+            snapshot: Some(snapshot),
+            cluster: None,
+            kubernetes_version: None,
+            stored: Vec::new(),
+            gaps: Vec::new(),
+        }
+    }
+
     pub fn node(&self, name: &str) -> Option<&NodeArchive> {
         self.nodes.iter().find(|n| n.node == name)
     }

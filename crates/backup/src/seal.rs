@@ -2,7 +2,7 @@
 
 use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::compress;
-use super::encryption::{DecryptionKeys, SetEncryption};
+use super::encryption::{DecryptionKeys, KEY_FILE, SetEncryption};
 use super::error::BackupError;
 use super::manifest::{SetManifest, SetRecipients, StoredFile};
 use super::set_directory::SetDirectory;
@@ -78,6 +78,31 @@ impl SetPacker {
         Ok(())
     }
 
+    /// A second set with the files that are packed so far. They are hard links, so they take no space.
+    pub(crate) async fn publish_packed(
+        &self,
+        made: IncompleteSet,
+        mut manifest: SetManifest,
+    ) -> Result<BackupSet, BackupError> {
+        let key = matches!(self.seal, SetEncryption::Passphrase(_)).then_some(KEY_FILE);
+        for name in self.stored.iter().map(|one| &*one.file).chain(key) {
+            let link = made.part.entry(name);
+            fs::hard_link(self.part.entry(name), &link).map_err(BackupError::io(&link))?;
+        }
+        manifest.stored.clone_from(&self.stored);
+        let keys = self.seal.decryption_keys();
+        let publish = move || {
+            let set = BackupSet {
+                dir: made.part.clone(),
+                directory: made.directory.clone(),
+                manifest,
+            };
+            read_back(&set, &keys)?;
+            made.finish(set.manifest)
+        };
+        run_blocking(&self.part, publish).await?
+    }
+
     /// Runs [`Self::pack_all`] on a blocking thread.
     pub(crate) async fn pack_set(self, manifest: SetManifest) -> Result<SetManifest, BackupError> {
         run_blocking(&self.part.clone(), move || self.pack_all(manifest)).await?
@@ -88,15 +113,10 @@ impl SetPacker {
         mut self,
         mut manifest: SetManifest,
     ) -> Result<SetManifest, BackupError> {
-        let snapshot = manifest.snapshot.iter().map(|s| (&s.file, &s.sha256));
-        let nodes = manifest.nodes.iter().map(|n| (&n.archive, &n.sha256));
-        let files: Vec<(FileName, String)> = snapshot
-            .chain(nodes)
-            .map(|(name, sum)| (name.clone(), sum.clone()))
-            .collect();
-        for (name, _) in &files {
+        let packed = Vec::from_iter(self.stored.iter().map(|one| one.of.clone()));
+        for (name, _) in list_files(&manifest) {
             let plain = self.part.entry(name);
-            if self.stored.iter().all(|one| one.of != *name) {
+            if !packed.contains(name) {
                 self.pack_file(name, File::open(&plain).map_err(BackupError::io(&plain))?)?;
             }
             fs::remove_file(&plain).map_err(BackupError::io(&plain))?;
@@ -107,18 +127,20 @@ impl SetPacker {
             manifest,
             directory: self.directory,
         };
-        read_back(&set, &files, &self.seal.decryption_keys())?;
+        read_back(&set, &self.seal.decryption_keys())?;
         Ok(set.manifest)
     }
 }
 
+/// The name and SHA-256 of each plain file.
+fn list_files(manifest: &SetManifest) -> impl Iterator<Item = (&FileName, &String)> {
+    let snapshot = manifest.snapshot.iter().map(|s| (&s.file, &s.sha256));
+    snapshot.chain(manifest.nodes.iter().map(|n| (&n.archive, &n.sha256)))
+}
+
 /// Checks that each file unpacks to its original content. If only public keys are known, it checks the encrypted bytes on disk instead.
-fn read_back(
-    set: &BackupSet,
-    files: &[(FileName, String)],
-    keys: &DecryptionKeys,
-) -> Result<(), BackupError> {
-    for (name, sum) in files {
+fn read_back(set: &BackupSet, keys: &DecryptionKeys) -> Result<(), BackupError> {
+    for (name, sum) in list_files(&set.manifest) {
         let Some(stored) = set.manifest.stored_file(name) else {
             continue;
         };

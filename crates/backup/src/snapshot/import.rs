@@ -81,21 +81,12 @@ pub fn import(
         comparison: None,
     };
     let mut manifest = SetManifest {
-        version: 1,
-        set: made.set.clone(),
-        taken,
-        paths: Vec::new(),
-        nodes: Vec::new(),
-        missing: Vec::new(),
-        snapshot: Some(snapshot),
         cluster: Some(ClusterFingerprint {
             etcd_cluster_id: cluster_id,
             kube_system_uid,
             ..ClusterFingerprint::default()
         }),
-        kubernetes_version: None,
-        stored: Vec::new(),
-        gaps: Vec::new(),
+        ..SetManifest::from_snapshot(&made.set, taken, snapshot)
     };
     if !seal.is_plain() {
         manifest = SetPacker::new(&made, seal).pack_all(manifest)?;

@@ -168,19 +168,7 @@ pub async fn take_with_encryption(
     let IncompleteSet { set, part, .. } = &made;
     let packer = (!seal.is_plain()).then(|| SetPacker::new(&made, seal));
     let (snapshot, packer) = snapshot_into(part, etcd, source, packer, sink).await?;
-    let mut manifest = SetManifest {
-        version: 1,
-        set: set.clone(),
-        taken,
-        paths: Vec::new(),
-        nodes: Vec::new(),
-        missing: Vec::new(),
-        snapshot: Some(snapshot),
-        cluster: None,
-        kubernetes_version: None,
-        stored: Vec::new(),
-        gaps: Vec::new(),
-    };
+    let mut manifest = SetManifest::from_snapshot(set, taken, snapshot);
     if let Some(packer) = packer {
         manifest = packer.pack_set(manifest).await?;
     }
