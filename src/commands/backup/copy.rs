@@ -44,7 +44,8 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
         for name in &args.sets {
             let set = backup_locations::find_set(&places, name, &record).await?;
             let set = set.ok_or_else(|| set_not_found(name))?;
-            let copies = backup_locations::copy(&places, &set, args.plain, &record).await;
+            let copies =
+                backup_locations::copy(&places, &set, args.plain, &record, &context.cancel).await;
             let (line, well) = describe_copies(&copies);
             failed |= !well;
             lines.push(format!("{name}: {line}"));

@@ -64,7 +64,10 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             backup::create(&site, &what, &record).await
         };
         let taken = run_record::stop_at_signal(&site, &record, context, taken).await;
-        let code = finish(&record, &site.places(), taken, |set| sentence(set, &key)).await?;
+        let code = finish(context, &record, &site.places(), taken, |set| {
+            sentence(set, &key)
+        })
+        .await?;
         if code == 0 && replaces_key {
             let file = context.backup_key().identity_file();
             let why = format!(

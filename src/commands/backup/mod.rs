@@ -110,7 +110,7 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
             backup_certs::take(&site, &hosts, &paths, &key.encryption(&record)?, &record).await
         };
         let taken = run_record::stop_at_signal(&site, &record, context, taken).await;
-        finish(&record, &site.places(), taken, |set| {
+        finish(context, &record, &site.places(), taken, |set| {
             format!(
                 "{}, {}, in {}",
                 count_of(set.manifest.nodes.len(), "node"),
@@ -159,6 +159,7 @@ pub(super) const USABLE: &str = "set-is-usable";
 /// Copy the new set into the stores, and write the end into the record. A set that lacks nodes or keys, or isn't in every store, is
 /// a failure that leaves something.
 async fn finish(
+    context: &CommandContext,
     record: &RecordedRun,
     places: &BackupLocations,
     taken: Result<BackupSet, engine::StepFailure>,
@@ -172,8 +173,9 @@ async fn finish(
             kept.map_err(run_record::unwritable)?;
             // A new set is plain only with --plain.
             let is_plain = set.manifest.encryption().is_none();
-            let (copies, everywhere) =
-                describe_copies(&backup_locations::copy(places, set, is_plain, record).await);
+            let (copies, everywhere) = describe_copies(
+                &backup_locations::copy(places, set, is_plain, record, &context.cancel).await,
+            );
             if !everywhere {
                 let plain = if is_plain { " --plain" } else { "" };
                 next.push(format!("kopsrun backup copy {}{plain}", set.manifest.set));
@@ -207,6 +209,8 @@ async fn finish(
             }
             if missing.is_empty() && is_usable {
                 (RunEnd::Done, 0, message)
+            } else if !everywhere && context.cancel.is_cancelled() {
+                (RunEnd::Interrupted, ExitKind::Interrupted.code(), message)
             } else {
                 (RunEnd::Failed, ExitKind::Failed.code(), message)
             }

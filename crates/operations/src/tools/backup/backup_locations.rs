@@ -1,8 +1,8 @@
 //! Backup sets wherever they lie: in the directory of backups here, and in stores.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::BackupLocations;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, until_stopped};
 use crate::facts::cluster_identity;
 use crate::tools::backup::snapshot::SnapshotVerdict;
 use futures::future::join_all;
@@ -10,6 +10,7 @@ use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
 use kopsrun_backup::{BackupError, BackupSet, SetListing, UnpackDirectory};
 use kopsrun_journal::EventSink;
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// The sets of one place.
 pub struct LocationListing {
@@ -61,6 +62,7 @@ pub async fn copy(
     set: &BackupSet,
     allow_plain: bool,
     sink: &dyn EventSink,
+    stop: &CancellationToken,
 ) -> Vec<(String, Result<CopyOutcome, StepFailure>)> {
     if !places.stores.is_empty() && set.manifest.encryption().is_none() {
         let risk = "the backup set is not encrypted: anyone who can read the store gets the cluster's private keys";
@@ -88,8 +90,15 @@ pub async fn copy(
             ));
     }
     join_all(places.stores.iter().map(|store| async move {
-        let copied = store::copy(set, store.as_ref(), sink).await;
-        (store.name().to_owned(), copied.map_err(StepFailure::from))
+        let name = store.name();
+        let copied = match until_stopped(stop, store::copy(set, store.as_ref(), sink)).await {
+            Some(copied) => copied.map_err(StepFailure::from),
+            None => Err(StepFailure::new(format!(
+                "{name}: {}",
+                StepFailure::stopped_by_operator()
+            ))),
+        };
+        (name.to_owned(), copied)
     }))
     .await
 }
