@@ -21,6 +21,7 @@ use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget,
 use crate::steps::{maintenance_cordon, readiness};
 use crate::wording::{count_of, list_some};
 use futures::future::join_all;
+use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
 use kopsrun_journal::EventSink;
@@ -233,6 +234,7 @@ async fn read_hosts(
         options: options.clone(),
         hosts,
         report: report.into(),
+        is_report_saved: false.into(),
     })
 }
 
@@ -242,26 +244,29 @@ async fn targets(
     change: &SystemChange,
     nodes: &[Node],
 ) -> Result<Vec<RollingTarget>, StepFailure> {
-    let mut targets = Vec::new();
-    for (host, (_, state)) in &change.hosts {
+    let each = change.hosts.iter().map(async |(host, (_, state))| {
         let node = node::find(&rollout.cx.site, nodes, host);
         if change.is_done(host, state) && !node.is_some_and(maintenance_cordon::is_held) {
-            continue;
+            return Ok::<_, StepFailure>(None);
         }
         let mut ready = readiness::ReadinessConditions::default();
         if let Some(node) = node {
             node::check_inventory_groups(&rollout.cx.site, node, host)?;
             ready.drivers = rollout.kube.drivers(node::name(node)).await?;
         }
-        targets.push(RollingTarget {
+        Ok(Some(RollingTarget {
             name: node.map_or(host.as_str(), node::name).to_owned(),
             host: host.clone(),
             is_node: node.is_some(),
             plane: groups::control_plane_hosts(&rollout.cx.site).contains(host),
             ready,
-        });
-    }
-    Ok(targets)
+        }))
+    });
+    let all: Vec<_> = stream::iter(each)
+        .buffered(rolling::AT_ONCE)
+        .try_collect()
+        .await?;
+    Ok(all.into_iter().flatten().collect())
 }
 
 /// With the notes for the plan. Refuses where the cluster can't do without the hosts.
@@ -366,6 +371,7 @@ mod tests {
     fn updates_are_staged_before_the_first_wave() {
         let (cluster, options) = (TestCluster::new(), PatchOptions::default());
         let change = Arc::new(SystemChange {
+            is_report_saved: false.into(),
             options: options.clone(),
             hosts: BTreeMap::new(),
             report: Default::default(),

@@ -7,10 +7,16 @@ use crate::engine::{RunContext, StepFailure};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{RunEnd, RunState};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// In the directory of the run: an object with a `PatchedHost` for each host.
 pub(super) const FILE: &str = "patch.json";
+
+/// While a run works, this file has a newer [`PatchedHost`] than [`FILE`]. A host's name need not be fit for a file.
+pub(super) fn host_file(host: &str) -> String {
+    format!("patch-{:.16}.json", hex::encode(Sha256::digest(host)))
+}
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -45,6 +51,11 @@ pub(super) fn find_unfinished_report(
         return Ok(BTreeMap::new());
     };
     let mut hosts = hosts?;
+    for (host, done) in &mut hosts {
+        if let Some(newer) = read_intent(&cx.site, &last.meta.id, &host_file(host))? {
+            *done = newer;
+        }
+    }
     let is_same = ["security", "packages", "reboot"]
         .iter()
         .all(|key| last.meta.options[key] == cx.run.meta().options[key]);
@@ -56,6 +67,18 @@ pub(super) fn find_unfinished_report(
 }
 
 impl PatchedHost {
+    pub(super) fn needs_attention(&self) -> bool {
+        self.unread.is_some()
+            || self.wants_reboot
+            || self.out_of_service_since.is_some()
+            || !self.pending.is_empty()
+            || !self.stale.is_empty()
+            || self
+                .advisories
+                .values()
+                .any(|one| *one > FixState::InChangelog)
+    }
+
     pub(super) fn line(&self) -> String {
         if let Some(why) = &self.unread {
             return format!("can't be read: {why}");

@@ -5,14 +5,18 @@ use super::packages::{HostPackages, SystemState};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use crate::engine::StepFailure;
+use crate::engine::groups::FEW_WORKERS;
 use crate::facts::etcd::status;
 use crate::steps::members;
 use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_journal::{EventSink, RecordedRun};
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +29,8 @@ pub(super) struct SystemChange {
     /// With what they were like when the plan was made.
     pub(super) hosts: BTreeMap<String, (HostPackages, SystemState)>,
     pub(super) report: Mutex<BTreeMap<String, PatchedHost>>,
+    /// From then on, a change writes only the file of its host.
+    pub(super) is_report_saved: AtomicBool,
 }
 
 impl SystemChange {
@@ -40,7 +46,11 @@ impl SystemChange {
     ) -> Result<(), StepFailure> {
         let mut report = self.report();
         change(report.entry(host.to_owned()).or_default());
-        save(run, &report)
+        if !self.is_report_saved.load(Ordering::Relaxed) {
+            save(run, report::FILE, &*report)?;
+            self.is_report_saved.store(true, Ordering::Relaxed);
+        }
+        save(run, &report::host_file(host), &report[host])
     }
 
     fn must_reboot(&self, host: &str, now: &SystemState) -> bool {
@@ -126,6 +136,7 @@ impl SystemChange {
         }))
         .await;
         let mut report = self.report();
+        let mut problems = Vec::new();
         for (host, read) in self.hosts.keys().zip(read) {
             let done = report.entry(host.clone()).or_default();
             done.unread = read.as_ref().err().map(|why| why.message.clone());
@@ -135,16 +146,28 @@ impl SystemChange {
                     (now.boot_id != done.boot_id_before, now.wants_reboot);
                 (done.pending, done.advisories) = (now.updates, advisories);
             }
-            run.inform(Some(host), done.line());
+            if self.hosts.len() <= FEW_WORKERS {
+                run.inform(Some(host), done.line());
+            } else if done.needs_attention() {
+                problems.push(format!("{host}: {}", done.line()));
+            }
         }
-        save(run, &report)
+        for line in shorten_list(problems) {
+            run.inform(None, line);
+        }
+        save(run, report::FILE, &*report)?;
+        for host in report.keys() {
+            // One that stays says what it would say after a kill.
+            std::fs::remove_file(run.dir().entry(report::host_file(host))).ok();
+        }
+        Ok(())
     }
 }
 
-fn save(run: &RecordedRun, report: &BTreeMap<String, PatchedHost>) -> Result<(), StepFailure> {
+fn save(run: &RecordedRun, file: &str, content: &impl serde::Serialize) -> Result<(), StepFailure> {
     run.write_file(
-        report::FILE,
-        &serde_json::to_vec_pretty(report).unwrap_or_default(),
+        file,
+        &serde_json::to_vec_pretty(content).unwrap_or_default(),
     )
     .map_err(|error| StepFailure::new(format!("the report can't be written: {error}")))
 }
