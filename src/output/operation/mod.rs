@@ -25,6 +25,8 @@ use tasks::StepTasks;
 
 /// Log collectors wait for the end of a line. After so many seconds they get the beginning of a step by itself.
 const OPEN_LINE_SECONDS: f64 = 5.0;
+/// A log has no live line. It is told what is waited for, once that has been the same for so many seconds.
+const LONG_WAIT_SECONDS: f64 = 15.0;
 /// Less of a step's result than this says nothing.
 const USEFUL_COLUMNS: usize = 24;
 const INDENT: &str = "    ";
@@ -82,6 +84,8 @@ pub struct OperationRenderer<W: Write> {
     step: Option<RunningStep>,
     /// What happens at the moment, for the live line.
     activity: String,
+    /// When `activity` was reported as progress. None: it is something else, or the log has it.
+    progress_at: Option<Timestamp>,
     tasks: StepTasks,
     summary: OperationSummary,
 }
@@ -100,6 +104,7 @@ impl<W: Write> OperationRenderer<W> {
             steps_started: 0,
             step: None,
             activity: String::new(),
+            progress_at: None,
             tasks: StepTasks::default(),
             summary: OperationSummary::default(),
         }
@@ -162,7 +167,10 @@ impl<W: Write> OperationRenderer<W> {
             RunEvent::Note { level, text, host } => self.show_note(*level, text, host.as_deref()),
             RunEvent::Progress {
                 text, done, total, ..
-            } => self.activity = progress_text(text, *done, *total),
+            } => {
+                self.activity = progress_text(text, *done, *total);
+                self.progress_at = Some(now);
+            }
             RunEvent::RunFinished {
                 end, message, next, ..
             } => {
@@ -179,7 +187,7 @@ impl<W: Write> OperationRenderer<W> {
             }
             event => {
                 if let Some(activity) = self.tasks.follow(event) {
-                    self.activity = activity;
+                    (self.activity, self.progress_at) = (activity, None);
                 }
                 let style = self.style;
                 let lines = self.tasks.result_lines(event, style.verbosity, style.quiet);
@@ -192,9 +200,14 @@ impl<W: Write> OperationRenderer<W> {
     pub fn tick(&mut self, now: Timestamp, terminal: Option<TerminalSize>) {
         self.style.terminal = terminal;
         let is_slow = |step: &RunningStep| seconds_between(step.since, now) >= OPEN_LINE_SECONDS;
+        let is_long = |since| seconds_between(since, now) >= LONG_WAIT_SECONDS;
         match terminal {
             _ if self.style.quiet => {}
             Some(size) => self.screen.show_live(self.live_lines(now, size)),
+            None if self.progress_at.is_some_and(is_long) && !self.activity.is_empty() => {
+                self.progress_at = None;
+                self.print_lines(vec![(LineTone::Dim, self.activity.clone())]);
+            }
             None if self.step.as_ref().is_some_and(is_slow) => self.screen.finish_line(" ..."),
             None => {}
         }
@@ -322,6 +335,7 @@ impl<W: Write> OperationRenderer<W> {
             is_announced,
         });
         self.tasks = StepTasks::default();
+        self.progress_at = None;
         self.activity.clear();
     }
 

@@ -84,6 +84,16 @@ fn a_log_gets_one_line_for_a_quick_step_and_two_for_a_slow_one() {
 }
 
 #[test]
+fn a_log_is_told_once_about_a_long_wait() {
+    let mut run = DrawnRun::new(OperationStyle::default());
+    run.draw(json!({"event": "progress", "text": "waiting for w1"}));
+    for (seconds, is_told) in [(10, false), (20, true), (40, false)] {
+        run.renderer.tick(at(seconds), None);
+        assert_eq!(run.take_text().contains("waiting for w1"), is_told);
+    }
+}
+
+#[test]
 fn the_live_line_ticks_within_the_terminal_and_leaves_a_question_alone() {
     let mut run = DrawnRun::new(OperationStyle {
         terminal: NARROW,
