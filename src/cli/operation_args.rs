@@ -172,6 +172,8 @@ impl OperationArgs {
 
     /// Everything that an operation needs, from what was typed and what the inventory says.
     pub(crate) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
+        // They make a play 4 % faster. An operation mostly waits, and would need 30 MB more.
+        host::avoid_huge_pages();
         self.site_of(
             context.whole_inventory(&self.hosts)?,
             self.cluster(context)?,

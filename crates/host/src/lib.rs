@@ -37,7 +37,7 @@ pub mod words;
 pub use context::ModuleContext;
 pub use failure::{ANSIBLE_WORDS, ModuleFailure};
 pub use modules::Module;
-pub use platform::keep_memory_private;
+pub use platform::{avoid_huge_pages, keep_memory_private};
 pub use process::{HostProcess, ProcessOutput};
 pub use serve::{FIRST, MAX_TASKS, serve, serve_as};
 pub use spec::{normalise, parse_boolean, spec, specs, validate};

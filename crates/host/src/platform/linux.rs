@@ -27,6 +27,11 @@ pub fn keep_memory_private() {
     set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
 }
 
+/// Trades speed for memory, also in the programs that this process starts. Only advice.
+pub fn avoid_huge_pages() {
+    rustix::thread::disable_transparent_huge_pages(true).ok();
+}
+
 /// Starts to write the file to the disk, and makes the next read come from there. Only advice: a file system may ignore it.
 pub fn bypass_cache(file: &File) {
     fs::fadvise(file, 0, None, Advice::DontNeed).ok();

@@ -29,6 +29,9 @@ pub fn keep_memory_private() {
     setrlimit(Resource::Core, limit).ok();
 }
 
+/// macOS has no transparent huge pages.
+pub fn avoid_huge_pages() {}
+
 /// Pages that are already cached stay there.
 pub fn bypass_cache(file: &File) {
     fcntl_nocache(file, true).ok();

@@ -4,7 +4,9 @@
 #[cfg_attr(target_os = "macos", path = "macos.rs")]
 mod system;
 
-pub use system::{CLOCK_WITH_SLEEP, bypass_cache, create_fifo, keep_memory_private, umask};
+pub use system::{
+    CLOCK_WITH_SLEEP, avoid_huge_pages, bypass_cache, create_fifo, keep_memory_private, umask,
+};
 pub(crate) use system::{
     ENTRY_FLAGS, NOEXEC_FLAG, chmod_entry, chown_entry, open_netlink, own_executable,
     read_file_flags, write_file_flags,
