@@ -125,7 +125,7 @@ impl HostConnection {
             return Ok(Arc::clone(agent));
         }
         let carrier = self.ensure_carrier(&mut state, seen).await?;
-        let started = self.start_agent(&carrier, first).await;
+        let started = Box::pin(self.start_agent(&carrier, first)).await;
         self.attempts.fetch_add(1, Ordering::SeqCst);
         match started {
             Ok(agent) => {
@@ -175,7 +175,8 @@ impl HostConnection {
             return Err(error.clone());
         }
         state.agent = None;
-        let result = self.connect().await;
+        // Boxed, or the future of each call to each host would have room for a login.
+        let result = Box::pin(self.connect()).await;
         self.attempts.fetch_add(1, Ordering::SeqCst);
         state.failed = result.as_ref().err().cloned();
         state.carrier = result.as_ref().ok().cloned();

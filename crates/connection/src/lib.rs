@@ -47,6 +47,7 @@ pub use settings::{
     AgentBinaries, AgentProgram, ConnectionSettings, HostKeyPolicy, HostKeyQuestion, LocalAgent,
     NoPrompt, SshPrompt,
 };
+pub use ssh::SILENCE;
 pub use target::{
     AddressFamily, AlgorithmLists, ConnectionMethod, ConnectionTarget, HostKeyRules, KeyFile,
     SshAuth, SshHop, SshProgram,

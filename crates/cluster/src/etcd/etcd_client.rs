@@ -10,6 +10,7 @@ use crate::pki::reissue::IssuedCertificate;
 use etcd_client::{Channel, Client};
 use futures::future::{join_all, select_ok};
 use hyper_util::rt::TokioIo;
+use kopsrun_connection::SILENCE;
 use std::collections::HashMap;
 use std::error::Error;
 use std::sync::Arc;
@@ -30,8 +31,15 @@ const READ: Duration = Duration::from_secs(20);
 pub const HEALTH: Duration = Duration::from_secs(3);
 /// How long one call that changes something may take; etcd itself gives up after 7 s or with kubespray's timings 15 s.
 pub(crate) const CALL: Duration = Duration::from_secs(20);
-/// How long a member may take to read its whole database.
+/// How long a member may take to read a small database.
 const HASH: Duration = Duration::from_secs(120);
+/// Bytes a second at which a database has to be sent or read: less than half of a link of 100 Mbit/s.
+const SLOWEST_TRANSFER: u64 = 5 << 20;
+
+/// What is added to the time limit of work on a whole database of so many bytes. etcd shows no progress meanwhile.
+pub fn time_for_database(bytes: u64) -> Duration {
+    Duration::from_secs(bytes / SLOWEST_TRANSFER)
+}
 
 /// A host through which the cluster can be reached.
 pub struct EtcdHost {
@@ -78,6 +86,8 @@ pub struct EtcdCluster {
     pub(crate) gates: Vec<Arc<EtcdHost>>,
     /// Hosts through which it can't be reached, and why.
     pub closed: Vec<(String, RemoteHostError)>,
+    /// A member that is on none of `gates` has only [`SILENCE`] to answer. For reports: nothing may be decided by that.
+    pub skips_silent_members: bool,
     /// Open connections by client URL.
     pub(crate) clients: Mutex<HashMap<String, Client>>,
     /// The index of the host that answered last. The next call starts there.
@@ -117,6 +127,7 @@ impl EtcdCluster {
         Ok(Self {
             gates,
             closed,
+            skips_silent_members: false,
             clients: Mutex::default(),
             last_good: AtomicUsize::new(0),
             foreign_hosts: OnceCell::new(),
@@ -157,7 +168,16 @@ impl EtcdCluster {
                 connect(gate, url).await
             })
         });
-        select_ok(tries).await.map(|(client, _)| client)
+        let first = select_ok(tries);
+        let connected = if self.skips_silent_members && !self.gates().any(own) {
+            let why = format!("{url}: no connection within {} s", SILENCE.as_secs_f32());
+            timeout(SILENCE, first)
+                .await
+                .map_err(|_| EtcdError::Unreachable(why))?
+        } else {
+            first.await
+        };
+        connected.map(|(client, _)| client)
     }
 
     /// Forget a connection that failed, so that the next call makes a new one.
@@ -459,10 +479,21 @@ impl EtcdCluster {
         revision: i64,
     ) -> Result<(u32, i64), EtcdError> {
         let mut client = self.client(&member.client_urls).await?;
-        let response = timeout(HASH, client.hash_kv(revision))
-            .await
-            .map_err(|_| EtcdError::timeout("hash the keys", HASH))?
-            .map_err(|e| EtcdError::call("hash the keys", e))?;
+        let mut asker = client.clone();
+        let limit = async {
+            tokio::time::sleep(HASH).await;
+            let status = timeout(CALL, asker.status())
+                .await
+                .ok()
+                .and_then(Result::ok);
+            let more = time_for_database(status.map_or(0, |one| one.db_size().unsigned_abs()));
+            tokio::time::sleep(more).await;
+            HASH + more
+        };
+        let response = tokio::select! {
+            response = client.hash_kv(revision) => response.map_err(|e| EtcdError::call("hash the keys", e))?,
+            limit = limit => return Err(EtcdError::timeout("hash the keys", limit)),
+        };
         Ok((response.hash(), response.compact_version()))
     }
 }

@@ -32,18 +32,18 @@ impl EtcdCluster {
         into: &mut (dyn AsyncWrite + Unpin + Send),
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<u64, SnapshotError> {
-        const WHAT: &str = "take a snapshot";
+        let what = &format!("take a snapshot from {}", member.label());
         let mut client = self.client(&member.client_urls).await?;
         let mut stream = timeout(PIECE, client.snapshot())
             .await
-            .map_err(|_| EtcdError::timeout(WHAT, PIECE))?
-            .map_err(|e| EtcdError::call(WHAT, e))?;
+            .map_err(|_| EtcdError::timeout(what, PIECE))?
+            .map_err(|e| EtcdError::call(what, e))?;
         let mut done = 0;
         loop {
             let piece = timeout(PIECE, stream.message())
                 .await
-                .map_err(|_| EtcdError::timeout(WHAT, PIECE))?
-                .map_err(|e| EtcdError::call(WHAT, e))?;
+                .map_err(|_| EtcdError::timeout(what, PIECE))?
+                .map_err(|e| EtcdError::call(what, e))?;
             let Some(piece) = piece else {
                 into.flush().await?;
                 return Ok(done);

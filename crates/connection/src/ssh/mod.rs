@@ -8,7 +8,8 @@ mod pipe;
 mod socket;
 
 pub(super) use pipe::{ChannelExit, ChannelPipe};
-pub(super) use socket::{SILENCE, SilenceFlag};
+pub use socket::SILENCE;
+pub(super) use socket::SilenceFlag;
 
 use super::algorithms;
 use super::error::LinkError;

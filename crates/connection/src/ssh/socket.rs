@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 /// A host that runs answers a request for a TCP connection within this time, also if one packet is lost: that is sent again after a
 /// second (RFC 6298).
-pub(crate) const SILENCE: Duration = Duration::from_millis(1500);
+pub const SILENCE: Duration = Duration::from_millis(1500);
 
 /// True while a host has left the request for a TCP connection unanswered for longer than [`SILENCE`].
 pub(crate) type SilenceFlag = watch::Sender<bool>;

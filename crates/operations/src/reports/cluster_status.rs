@@ -16,7 +16,7 @@ use crate::facts::{cluster_identity, recent_backup};
 use crate::tools::backup::schedule::JobOverview;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_backup::BackupSet;
+use kopsrun_backup::{BackupSet, KnownCluster};
 use kopsrun_cluster::common_cause::{CommonCause, NAMED, merge_hints};
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
@@ -125,11 +125,10 @@ pub async fn with_certificates(
 ) -> (ClusterOverview, CertificateListing) {
     let limits = ExpiryLimits::warn_within(SOON);
     let control_plane_hosts = servers(site);
-    let (meant, hosts, kubernetes, etcd, mut listing, of_workers) = tokio::join!(
-        cluster_identity::expected_cluster(site),
+    let ((meant, etcd), hosts, kubernetes, mut listing, of_workers) = tokio::join!(
+        read_etcd(site),
         RunIdentity::read_from_hosts(site),
         kubernetes(site),
-        status::etcd(site),
         list_certs::list(site, &control_plane_hosts, &[], limits),
         list_worker_certificates(site, workers, limit, limits)
     );
@@ -216,6 +215,25 @@ pub async fn with_certificates(
         advice: merge_hints(&advice),
     };
     (overview, listing)
+}
+
+/// Which cluster it is, and its status. Both come from one look, so that a dead member is waited for once.
+async fn read_etcd(
+    site: &ClusterSite,
+) -> (
+    Result<Option<KnownCluster>, StepFailure>,
+    Result<EtcdStatus, StepFailure>,
+) {
+    let (opened, remotes) = tokio::join!(status::open_with_status(site), status::remotes(site));
+    let meant = match &opened {
+        Ok((etcd, status)) if !status.view.stale => {
+            cluster_identity::of_live(site, etcd, &status.view)
+                .await
+                .map(Some)
+        }
+        _ => cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await),
+    };
+    (meant, opened.map(|(_, status)| status))
 }
 
 /// A list for each worker that could be read.

@@ -3,6 +3,7 @@
 use crate::engine;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::first_answers::collect_answers;
 use futures::future::join_all;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
@@ -11,7 +12,10 @@ use kopsrun_journal::{EventSink, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
+
+/// A host may be off if it lets us in so much later than the others.
+const LAG: Duration = Duration::from_millis(150);
 
 /// The cluster now, and what kept it from being seen better.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,23 +46,41 @@ pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailu
 
 /// Look at the cluster through all hosts of the group `etcd`. Changes nothing and needs no lock.
 pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
-    let mut all = std::pin::pin!(open(site));
-    if let Ok(opened) = timeout(Duration::from_secs(1), &mut all).await {
-        return read_status(opened?).await;
-    }
+    Ok(open_with_status(site).await?.1)
+}
+
+/// [`etcd`], and the client that has seen it.
+pub(crate) async fn open_with_status(
+    site: &ClusterSite,
+) -> Result<(EtcdCluster, EtcdStatus), StepFailure> {
+    let logins = crate::engine::groups::etcd_hosts(site)
+        .into_iter()
+        .map(|host| {
+            let site = site.clone();
+            async move { site.host(&host).await.ok() }
+        });
+    let logins = Vec::from_iter(logins);
+    let count = logins.len();
     // A host may be off. etcd's time limits then run beside that of SSH, not after it.
-    let early = async { read_status(open_within(site, Duration::from_secs(1)).await?).await };
-    let (early, all) = tokio::join!(early, all);
+    let early = async {
+        if !(1..count).contains(&collect_answers(logins, LAG).await.len()) {
+            return None;
+        }
+        read_status(open_within(site, LAG).await.ok()?).await.ok()
+    };
+    let (early, all) = tokio::join!(early, open(site));
     let (etcd, closed) = all?;
     match early {
-        Ok(early) if early.closed.len() == closed.len() => Ok(EtcdStatus { closed, ..early }),
+        Some((client, early)) if early.closed.len() == closed.len() => {
+            Ok((client, EtcdStatus { closed, ..early }))
+        }
         _ => read_status((etcd, closed)).await,
     }
 }
 
 async fn read_status(
     (etcd, closed): (EtcdCluster, Vec<(String, String)>),
-) -> Result<EtcdStatus, StepFailure> {
+) -> Result<(EtcdCluster, EtcdStatus), StepFailure> {
     let (view, split) = tokio::join!(after_election(&etcd), etcd.describe_split());
     let mut view = view?;
     let split = match split {
@@ -73,13 +95,14 @@ async fn read_status(
     } else {
         holder(&etcd).await.unwrap_or_default()
     };
-    Ok(EtcdStatus {
+    let status = EtcdStatus {
         quota: quota(&etcd),
         view,
         split,
         closed,
         lock: held.and_then(|text| serde_json::from_str(&text).ok()),
-    })
+    };
+    Ok((etcd, status))
 }
 
 /// A number in the settings of each member; `usual` where it has none, or 0.
@@ -168,7 +191,8 @@ pub async fn open_within(
         }
     }
     let etcd = open_through(&remotes).await;
-    let etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &closed))?;
+    let mut etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &closed))?;
+    etcd.skips_silent_members = site.is_for_report && !closed.is_empty();
     let unusable = etcd.closed.iter().cloned();
     let closed = closed.into_iter().map(|(host, why)| (host, why.message));
     let closed = closed

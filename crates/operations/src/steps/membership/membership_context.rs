@@ -9,12 +9,9 @@ use crate::facts::etcd::inspect_machine::{self, MachineInspection};
 use indexmap::IndexMap;
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
-use kopsrun_cluster::{EtcdCluster, EtcdMember, RemoteHost};
+use kopsrun_cluster::{EtcdCluster, EtcdMember, RemoteHost, time_for_database};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Bytes a second at which a learner has to get and load the database: less than half of a link of 100 Mbit/s.
-const SLOWEST_TRANSFER: u64 = 5 << 20;
 
 /// How a healthy member is set up; the new one becomes the same.
 pub(super) struct TemplateMember {
@@ -76,7 +73,7 @@ impl MembershipContext {
     pub(super) async fn allow_for_database(&self, limit: Duration) -> Duration {
         let view = self.etcd.cluster_view().await;
         let size = view.ok().and_then(|view| view.largest_database());
-        limit + Duration::from_secs(size.unwrap_or(0).unsigned_abs() / SLOWEST_TRANSFER)
+        limit + time_for_database(size.unwrap_or(0).unsigned_abs())
     }
 
     /// The member that lives at home now, when it isn't the old one.

@@ -6,6 +6,7 @@ use crate::facts::etcd::member_host::RestoreHost;
 use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use crate::wording::count_of;
 use futures::future::try_join_all;
+use kopsrun_cluster::time_for_database;
 use std::time::Duration;
 
 /// How long the members may take to find each other.
@@ -43,16 +44,18 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         };
         Ok(Err(why))
     };
+    let snapshot = restore.set.manifest.snapshot.as_ref();
+    let limit = FORMING + time_for_database(snapshot.map_or(0, |one| one.size));
     let late = |why| {
         StepFailure::new(format!(
             "the etcd cluster didn't form within {} s: {why}",
-            FORMING.as_secs()
+            limit.as_secs()
         ))
         .hint(restore.advice())
     };
     restore
         .cx
         .wait()
-        .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
+        .until("etcd to form a cluster", (PAUSE, limit), look, late)
         .await
 }
