@@ -184,6 +184,18 @@ fn a_drain_goes_on_without_the_api_server_that_it_began_with(cluster: &KubeClust
     ran.says(0, &["node4 is drained"]);
     assert_eq!(cluster.pods_on("node4"), 0);
     lab.succeed(&["node", "uncordon", "node4"]);
+    // A drain without pods doesn't list all nodes, and still sees the cordon.
+    cluster.kubectl(&["cordon", "node5"]);
+    lab.kopsrun(&[
+        "node",
+        "drain",
+        "node4",
+        "--plan",
+        "--pod-selector",
+        "app=none",
+    ])
+    .says(5, &["node5 is cordoned by kubectl"]);
+    cluster.kubectl(&["uncordon", "node5"]);
     cluster.all_available();
 }
 

@@ -2,11 +2,12 @@
 //! (<https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>).
 
 use super::answer_limit::LONGEST;
-use super::{KubeClient, KubeError};
+use super::{KubeClient, KubeError, Node, Pod, cordoned_by};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 
 /// Objects in a page, as kubectl asks for.
 const PAGE: u32 = 500;
@@ -15,16 +16,59 @@ const LEAST: usize = 64 << 10;
 /// Bytes of a list that isn't kept: 150,000 pods of 25 KiB.
 pub(super) const LONGEST_STREAM: usize = 4000 << 20;
 
+/// An object in a list.
+pub(super) trait ListItem: DeserializeOwned {
+    /// Drops what nobody reads. Parsed, the managed fields are larger than the rest of an object.
+    fn trim(&mut self);
+}
+
+impl ListItem for Node {
+    fn trim(&mut self) {
+        if cordoned_by(self).is_none() {
+            self.metadata.managed_fields = None;
+        }
+        if let Some(status) = &mut self.status {
+            (status.images, status.capacity) = (None, None);
+        }
+    }
+}
+
+impl ListItem for Pod {
+    fn trim(&mut self) {
+        self.metadata.managed_fields = None;
+    }
+}
+
+impl ListItem for Value {
+    fn trim(&mut self) {
+        if let Some(Self::Object(metadata)) = self.get_mut("metadata") {
+            metadata.shift_remove("managedFields");
+        }
+    }
+}
+
+/// It is trimmed before the next one is parsed.
+struct TrimmedItem<T>(T);
+
+impl<'de, T: ListItem> Deserialize<'de> for TrimmedItem<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut item = T::deserialize(from)?;
+        item.trim();
+        Ok(Self(item))
+    }
+}
+
 #[derive(Deserialize)]
+#[serde(bound = "T: ListItem")]
 struct ListPage<T> {
     #[serde(default)]
     metadata: ListMeta,
-    items: Option<Vec<T>>,
+    items: Option<Vec<TrimmedItem<T>>>,
 }
 
 impl KubeClient {
     /// All objects at `path`, which may have a query.
-    pub(super) async fn list<T: DeserializeOwned>(
+    pub(super) async fn list<T: ListItem>(
         &self,
         what: &str,
         path: &str,
@@ -37,7 +81,7 @@ impl KubeClient {
 
     /// Gives `visit` each object once, also where a page is asked for again. All pages show the same moment.
     /// `longest`: the limit for all pages together, in bytes.
-    pub(super) async fn visit_list<T: DeserializeOwned>(
+    pub(super) async fn visit_list<T: ListItem>(
         &self,
         what: &str,
         path: &str,
@@ -48,7 +92,9 @@ impl KubeClient {
         while length < longest {
             let (page, bytes) = self.call(what, || self.read_page(path, &params)).await?;
             length += bytes.max(LEAST);
-            page.items.into_iter().flatten().for_each(&mut visit);
+            for TrimmedItem(item) in page.items.into_iter().flatten() {
+                visit(item);
+            }
             match page.metadata.continue_ {
                 Some(token) if !token.is_empty() => params.continue_token = Some(token),
                 _ => return Ok(()),
@@ -61,7 +107,7 @@ impl KubeClient {
     }
 
     /// With its length in bytes.
-    async fn read_page<T: DeserializeOwned>(
+    async fn read_page<T: ListItem>(
         &self,
         path: &str,
         params: &ListParams,
@@ -82,7 +128,7 @@ mod tests {
     use super::*;
     use http::{Request, Response};
     use kube::client::Body;
-    use serde_json::{Value, json};
+    use serde_json::json;
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -115,7 +161,7 @@ mod tests {
                 (503, status)
             }
         });
-        let all = kube.list::<u8>("list", "/api/v1/pods?labelSelector=a");
+        let all = kube.list::<Value>("list", "/api/v1/pods?labelSelector=a");
         assert_eq!(all.await.expect("a list"), [1, 2, 3]);
     }
 

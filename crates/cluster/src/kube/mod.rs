@@ -29,7 +29,9 @@ pub use node::{
     kubelet_version, machine_id, ready, taints,
 };
 pub use optimistic_write::WriteResult;
-pub use pod::{DisruptionBudget, EvictionResult, controller, node_of, pod_is_ready};
+pub use pod::{
+    DisruptionBudget, EvictionResult, PodListVersion, controller, node_of, pod_is_ready,
+};
 pub use request::KubeIdentity;
 pub use temporary_account::TemporaryAccount;
 
@@ -202,6 +204,22 @@ impl KubeClient {
     /// No API server answers, or it refuses the request.
     pub async fn objects(&self, path: &str) -> Result<Option<Vec<Value>>, KubeError> {
         none_if_missing(self.list(&describe_read(path), path).await)
+    }
+
+    /// [`Self::objects`] for a list that grows with the cluster: only a page is in memory at a time. An unknown kind has no objects.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. `visit` may have seen some of the objects then.
+    pub async fn for_each_object(
+        &self,
+        path: &str,
+        visit: impl FnMut(Value),
+    ) -> Result<(), KubeError> {
+        let what = describe_read(path);
+        ignore_missing(
+            self.visit_list(&what, path, list::LONGEST_STREAM, visit)
+                .await,
+        )
     }
 
     /// Returns one object as JSON, or `None` if it doesn't exist.

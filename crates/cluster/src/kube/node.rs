@@ -1,10 +1,9 @@
 //! Reads nodes, cordons them, and changes their labels and taints.
 
-use super::answer_limit::LONGEST;
 use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
-use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
+use k8s_openapi::api::storage::v1::CSINode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use serde::{Deserialize, Serialize};
@@ -52,24 +51,21 @@ impl fmt::Display for NodeCordon {
 }
 
 impl KubeClient {
-    /// Without most of their size: the list of images, and the managed fields of a node that isn't cordoned.
+    /// Without most of their size: the list of images, the capacity, and the managed fields of a node that isn't cordoned.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn nodes(&self) -> Result<Vec<Node>, KubeError> {
-        let mut all = Vec::new();
-        let keep = |mut node: Node| {
-            if cordoned_by(&node).is_none() {
-                node.metadata.managed_fields = None;
-            }
-            if let Some(status) = &mut node.status {
-                status.images = None;
-            }
-            all.push(node);
-        };
-        self.visit_list("list the nodes", "/api/v1/nodes", LONGEST, keep)
-            .await?;
-        Ok(all)
+        self.list("list the nodes", "/api/v1/nodes").await
+    }
+
+    /// Those of [`Self::nodes`] that are cordoned. The API server chooses them.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
+    pub async fn cordoned_nodes(&self) -> Result<Vec<Node>, KubeError> {
+        let path = "/api/v1/nodes?fieldSelector=spec.unschedulable%3Dtrue";
+        self.list("list the cordoned nodes", path).await
     }
 
     /// The names of the nodes that have these labels, in `kubectl --selector`'s words.
@@ -180,14 +176,16 @@ impl KubeClient {
     /// No API server answers, or it refuses the request.
     pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
-        let all: Vec<VolumeAttachment> = self.list("list the attached volumes", path).await?;
-        let here = all.into_iter().filter(|a| a.spec.node_name == node);
-        Ok(here
-            .map(|a| {
-                let volume = a.spec.source.persistent_volume_name;
-                volume.or(a.metadata.name).unwrap_or_default()
-            })
-            .collect())
+        let mut volumes = Vec::new();
+        let keep_own = |one: Value| {
+            if one["spec"]["nodeName"] == node {
+                let volume = one["spec"]["source"]["persistentVolumeName"].as_str();
+                let name = volume.or(one["metadata"]["name"].as_str());
+                volumes.push(name.unwrap_or_default().to_owned());
+            }
+        };
+        self.for_each_object(path, keep_own).await?;
+        Ok(volumes)
     }
 
     /// Returns when the kubelet last renewed its lease. The node's status is no newer than that.

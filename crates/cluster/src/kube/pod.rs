@@ -1,13 +1,13 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
-use super::list::LONGEST_STREAM;
-use super::{KubeClient, KubeError, ignore_missing};
+use super::list::{LONGEST_STREAM, ListItem};
+use super::{KubeClient, KubeError, ignore_missing, none_if_missing};
+use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
-use kube::api::{Api, DeleteParams, EvictParams, ListParams};
-use kube::core::{Selector, SelectorExt};
+use kube::api::{Api, DeleteParams, EvictParams, ListParams, WatchParams};
+use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::Deserialize;
-use std::collections::BTreeMap;
 
 /// What the API server said to an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +16,13 @@ pub enum EvictionResult {
     Yes,
     /// A PDB forbids the eviction now.
     NotNow(String),
+}
+
+/// Which pods were listed, and at what moment.
+#[derive(Debug, Clone, Default)]
+pub struct PodListVersion {
+    params: WatchParams,
+    resource_version: String,
 }
 
 /// A PodDisruptionBudget.
@@ -42,6 +49,12 @@ pub struct BudgetStatus {
     pub expected_pods: i32,
 }
 
+impl ListItem for DisruptionBudget {
+    fn trim(&mut self) {
+        self.metadata.managed_fields = None;
+    }
+}
+
 impl DisruptionBudget {
     pub fn name(&self) -> &str {
         self.metadata.name.as_deref().unwrap_or_default()
@@ -49,10 +62,9 @@ impl DisruptionBudget {
 
     /// Returns whether this PDB selects the pod.
     pub fn guards(&self, pod: &Pod) -> bool {
-        let selector = self.spec.selector.clone().unwrap_or_default();
-        let labels: BTreeMap<String, String> = pod.metadata.labels.clone().unwrap_or_default();
         self.metadata.namespace == pod.metadata.namespace
-            && Selector::try_from(selector).is_ok_and(|selector| selector.matches(&labels))
+            && Selector::try_from(self.spec.selector.clone().unwrap_or_default())
+                .is_ok_and(|selector| selector.matches(pod.labels()))
     }
 }
 
@@ -77,8 +89,40 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn pods_on(&self, node: &str, selector: &str) -> Result<Vec<Pod>, KubeError> {
-        let here = ListParams::default().fields(&format!("spec.nodeName={node}"));
-        self.list_pods(&here.labels(selector)).await
+        Ok(self.pods_with_version(node, selector).await?.0)
+    }
+
+    /// [`Self::pods_on`], and what [`Self::watch_pods`] needs.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
+    pub async fn pods_with_version(
+        &self,
+        node: &str,
+        selector: &str,
+    ) -> Result<(Vec<Pod>, PodListVersion), KubeError> {
+        let api: Api<Pod> = Api::all(self.client.clone());
+        let fields = format!("spec.nodeName={node}");
+        let here = ListParams::default().fields(&fields).labels(selector);
+        let mut list = self.call("list pods", || api.list(&here)).await?;
+        list.items.iter_mut().for_each(ListItem::trim);
+        let version = PodListVersion {
+            params: WatchParams::default()
+                .fields(&fields)
+                .labels(selector)
+                .disable_bookmarks(),
+            resource_version: list.metadata.resource_version.unwrap_or_default(),
+        };
+        Ok((list.items, version))
+    }
+
+    /// Ends when the list may be out of date: one of its pods has changed, another has come, or the watch has failed.
+    /// A dead connection looks like silence, so the caller sets a time limit.
+    pub async fn watch_pods(&self, since: &PodListVersion) {
+        let api: Api<Pod> = Api::all(self.client.clone());
+        if let Ok(events) = api.watch(&since.params, &since.resource_version).await {
+            std::pin::pin!(events).next().await;
+        }
     }
 
     /// Sends a pod through admission and stores nothing, as `kubectl create --dry-run=server` does.
@@ -95,12 +139,6 @@ impl KubeClient {
         admitted.await.map(drop)
     }
 
-    async fn list_pods(&self, params: &ListParams) -> Result<Vec<Pod>, KubeError> {
-        let api: Api<Pod> = Api::all(self.client.clone());
-        let list = self.call("list pods", || api.list(params));
-        Ok(list.await?.items)
-    }
-
     /// Creates a pod. An existing pod with that name counts as success.
     ///
     /// # Errors
@@ -115,13 +153,14 @@ impl KubeClient {
         super::made_once(self.call(&what, || api.create(&params, pod)).await)
     }
 
-    /// The pods of all nodes that `selector` chooses.
+    /// The pods in kube-system that `selector` chooses.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
-    pub async fn pods_with(&self, selector: &str) -> Result<Vec<Pod>, KubeError> {
-        self.list_pods(&ListParams::default().labels(selector))
-            .await
+    pub async fn system_pods(&self, selector: &str) -> Result<Vec<Pod>, KubeError> {
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), "kube-system");
+        let these = ListParams::default().labels(selector);
+        Ok(self.call("list pods", || api.list(&these)).await?.items)
     }
 
     /// Evicts a pod, if its PDBs allow it. `grace` overrides the pod's grace period, in seconds.
@@ -199,9 +238,9 @@ impl KubeClient {
     pub async fn budgets(&self) -> Result<Vec<DisruptionBudget>, KubeError> {
         for version in ["v1", "v1beta1"] {
             let path = format!("/apis/policy/{version}/poddisruptionbudgets");
-            if let Some(all) = self.objects(&path).await? {
-                let read = all.into_iter().map(serde_json::from_value);
-                return read.collect::<Result<_, _>>().map_err(KubeError::config);
+            let all = self.list("read the poddisruptionbudgets", &path).await;
+            if let Some(all) = none_if_missing(all)? {
+                return Ok(all);
             }
         }
         Ok(Vec::new())

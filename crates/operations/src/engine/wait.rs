@@ -61,6 +61,22 @@ impl<'a> WaitControl<'a> {
         }
     }
 
+    /// For `work` that changes nothing and may be long.
+    ///
+    /// # Errors
+    /// The operator stops the run.
+    pub(crate) async fn unless_stopped<T>(
+        self,
+        work: impl Future<Output = T>,
+    ) -> Result<T, StepFailure> {
+        match self.stop {
+            Some(stop) => until_stopped(stop, work)
+                .await
+                .ok_or_else(StepFailure::stopped_by_operator),
+            None => Ok(work.await),
+        }
+    }
+
     /// For a loop that keeps state between its probes, or has another end than [`Self::until`].
     pub(crate) fn begin(self, what: &str) -> ActiveWait<'a> {
         ActiveWait {

@@ -13,10 +13,19 @@ const MACHINE: &str = "cluster.x-k8s.io/machine";
 /// Cluster API is about to replace the nodes that have this taint.
 const OUTDATED: &str = "node.cluster.x-k8s.io/outdated-revision";
 
-/// A sentence for each who is at work now. `nodes` are those that somebody may have cordoned: all but the one that is meant.
+/// A sentence for each who is at work now. Cordons and Cluster API's marks are sought on `nodes`.
 pub async fn find_maintenance(
     kube: &KubeClient,
     nodes: &[Node],
+) -> Result<Vec<String>, StepFailure> {
+    find_maintenance_beside(kube, nodes, "").await
+}
+
+/// The same for work on the node `own`, which anybody may have cordoned for it.
+pub(crate) async fn find_maintenance_beside(
+    kube: &KubeClient,
+    nodes: &[Node],
+    own: &str,
 ) -> Result<Vec<String>, StepFailure> {
     let (sets, plans, machines) = tokio::try_join!(
         kube.objects("/apis/apps/v1/daemonsets"),
@@ -24,7 +33,7 @@ pub async fn find_maintenance(
         kube.objects("/apis/cluster.x-k8s.io/v1beta1/machines"),
     )?;
     let now = Timestamp::now();
-    let mut found = foreign_cordons(nodes);
+    let mut found = foreign_cordons(nodes.iter().filter(|one| node::name(one) != own));
     found.extend(sets.iter().flatten().flat_map(|set| restarts(set, now)));
     found.extend(plans.iter().flatten().filter_map(upgrades));
     found.extend(machines.iter().flatten().filter_map(machine_deletion));
@@ -42,12 +51,12 @@ pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
     Err(failure.hint("wait until it has finished; or, to continue anyway: --despite-others"))
 }
 
-fn foreign_cordons(nodes: &[Node]) -> Vec<String> {
+fn foreign_cordons<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {
     let by = |node: &Node| {
         let cordon = cordoned_by(node).filter(|cordon| !cordon.ours)?;
         Some(format!("{} is cordoned by {cordon}", node::name(node)))
     };
-    nodes.iter().filter_map(by).collect()
+    nodes.into_iter().filter_map(by).collect()
 }
 
 /// The machines for which kured holds its lock.

@@ -30,9 +30,11 @@ pub(crate) struct LocalVolume {
 
 impl ClaimedVolumes {
     pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
-        let all = kube.objects("/api/v1/persistentvolumes").await?;
-        let all = all.into_iter().flatten().map(serde_json::from_value);
-        let all: Result<Vec<_>, _> = all.collect();
+        let mut all = Vec::new();
+        let keep = |volume| all.push(serde_json::from_value(volume));
+        kube.for_each_object("/api/v1/persistentvolumes", keep)
+            .await?;
+        let all: Result<Vec<_>, _> = all.into_iter().collect();
         all.map(Self::new)
             .map_err(|error| StepFailure::new(format!("a PersistentVolume can't be read: {error}")))
     }

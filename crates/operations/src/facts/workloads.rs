@@ -3,11 +3,12 @@
 use crate::engine::StepFailure;
 use crate::facts::node;
 use futures::future::try_join_all;
+use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::kube::{
     KubeClient, KubeError, Node, Pod, controller, is_ready, node_of, pod_is_ready,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Kind, resource, and the field with the number of pods that it should have.
@@ -16,6 +17,9 @@ const OWNERS: [(&str, &str, &str); 3] = [
     ("StatefulSet", "statefulsets", "/spec/replicas"),
     ("DaemonSet", "daemonsets", "/status/desiredNumberScheduled"),
 ];
+
+/// Each has a page of pods in memory.
+const NAMESPACES_AT_ONCE: usize = 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ReplicaCount {
@@ -63,7 +67,8 @@ impl WorkloadSet {
         let ready_nodes = list_ready_nodes(nodes);
         let each =
             (namespaces.into_iter()).map(|one| Self::read_namespace(kube, one, &ready_nodes));
-        let sets = try_join_all(Vec::from_iter(each)).await?;
+        let sets = stream::iter(Vec::from_iter(each)).buffer_unordered(NAMESPACES_AT_ONCE);
+        let sets: Vec<Self> = sets.try_collect().await?;
         Ok(Self(sets.into_iter().flat_map(|set| set.0).collect()))
     }
 
@@ -164,10 +169,7 @@ async fn read_desired(
     let scope = namespace.map(|name| format!("namespaces/{name}/"));
     let scope = scope.as_deref().unwrap_or_default();
     let owners = OWNERS.map(|(kind, resource, field)| async move {
-        let all = kube
-            .objects(&format!("/apis/apps/v1/{scope}{resource}"))
-            .await?;
-        let each = all.iter().flatten().filter_map(|owner| {
+        let read = |owner: Value| {
             let meta = &owner["metadata"];
             let name = format!(
                 "{kind} {}/{}",
@@ -183,17 +185,24 @@ async fn read_desired(
                     0
                 },
             ))
-        });
-        Ok::<_, KubeError>(Vec::from_iter(each))
+        };
+        let (path, mut all) = (format!("/apis/apps/v1/{scope}{resource}"), Vec::new());
+        kube.for_each_object(&path, |owner| all.extend(read(owner)))
+            .await?;
+        Ok::<_, KubeError>(all)
     });
     Ok(try_join_all(owners).await?.concat())
 }
 
 /// The pods that Jobs, CronJobs, and workloads that are scaled to zero have had or will have. Each has the name of its owner: `cronjobs/report`.
+/// Only those are kept for which `is_wanted` holds.
 ///
 /// # Errors
 /// One of the lists can't be read.
-pub(crate) async fn read_idle_templates(kube: &KubeClient) -> Result<Vec<Pod>, StepFailure> {
+pub(crate) async fn read_idle_templates(
+    kube: &KubeClient,
+    is_wanted: &impl Fn(&Pod) -> bool,
+) -> Result<Vec<Pod>, StepFailure> {
     let lists = [
         ("apps", "deployments", "/spec/template/spec"),
         ("apps", "statefulsets", "/spec/template/spec"),
@@ -201,19 +210,20 @@ pub(crate) async fn read_idle_templates(kube: &KubeClient) -> Result<Vec<Pod>, S
         ("batch", "cronjobs", "/spec/jobTemplate/spec/template/spec"),
     ];
     let each = lists.map(|(group, resource, template)| async move {
-        let all = kube
-            .objects(&format!("/apis/{group}/v1/{resource}"))
-            .await?;
-        let idle = all.iter().flatten();
-        let idle = idle.filter(|owner| owner["spec"]["replicas"].as_u64().unwrap_or(0) == 0);
-        let pods = idle.filter_map(|owner| {
+        let read = |owner: Value| {
+            if owner["spec"]["replicas"].as_u64().unwrap_or(0) > 0 {
+                return None;
+            }
             let meta = &owner["metadata"];
             let name = format!("{resource}/{}", meta["name"].as_str()?);
             let meta = json!({ "name": name, "namespace": meta["namespace"] });
             serde_json::from_value(json!({ "metadata": meta, "spec": owner.pointer(template)? }))
                 .ok()
-        });
-        Ok::<_, StepFailure>(Vec::<Pod>::from_iter(pods))
+        };
+        let (path, mut pods) = (format!("/apis/{group}/v1/{resource}"), Vec::<Pod>::new());
+        kube.for_each_object(&path, |owner| pods.extend(read(owner).filter(is_wanted)))
+            .await?;
+        Ok::<_, StepFailure>(pods)
     });
     Ok(try_join_all(each).await?.concat())
 }

@@ -31,7 +31,8 @@ impl Operation for RemoveOptions {
         if self.goal == RemoveGoal::Remove {
             cx.supersede_intents(&self.node).await;
         }
-        Ok(remove::observe(cx, self, &kube).await?)
+        let nodes = remove::read_nodes(&cx.site, self, &kube).await?;
+        Ok(remove::observe(cx, self, &kube, &nodes).await?)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {

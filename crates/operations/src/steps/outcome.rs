@@ -17,11 +17,12 @@ use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, KubeError, cordoned_by, is_ready};
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_journal::{EventSink, RunEnd};
+use kopsrun_journal::RunEnd;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::timeout;
 
 /// The file of a run with its [`WorkloadBaseline`].
@@ -30,7 +31,6 @@ const BASELINE: &str = "workloads.json";
 const STALE: SignedDuration = SignedDuration::from_hours(24);
 /// How long the cluster may take after the last step to be as it was.
 const SETTLE: Duration = Duration::from_secs(180);
-const ANNOUNCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_secs(1);
 /// The operation has connected to the hosts that it needs, so one that takes longer is down.
 const CONNECT: Duration = Duration::from_millis(500);
@@ -155,9 +155,10 @@ impl<'a> ClusterWatch<'a> {
         if hosts.is_empty() {
             return Ok(());
         }
-        let nodes = self.kube.nodes().await?;
+        let named = node::read_for_hosts(&self.kube, &hosts).await?;
+        let all = OnceCell::new();
         let connections = hosts.iter().map(async |host| {
-            let own = node::find(site, &nodes, host)?;
+            let own = node::find(site, &named, host)?;
             // A node that is Ready has a machine, and that is worth waiting for.
             let remote = if is_ready(own) {
                 site.host(host).await
@@ -168,10 +169,14 @@ impl<'a> ClusterWatch<'a> {
         });
         let machines = join_all(connections).await.into_iter().flatten();
         let each = machines.map(async |(own, remote)| {
+            if own_machine::has_id_and_address(own, &remote).await {
+                return Ok(());
+            }
+            let nodes = all.get_or_try_init(|| self.kube.nodes()).await?;
             if refuses_new || is_ready(own) {
-                own_machine::check_machine(&self.kube, (own, &nodes), &remote).await
+                own_machine::check_machine(&self.kube, (own, nodes), &remote).await
             } else {
-                own_machine::refuse_other_node(own, &nodes, &remote).await
+                own_machine::refuse_other_node(own, nodes, &remote).await
             }
         });
         stream::iter(each).buffered(AT_ONCE).try_collect().await
@@ -187,7 +192,8 @@ impl<'a> ClusterWatch<'a> {
         effects: &PlanEffects,
     ) -> Result<ClusterHealth, OperationStop> {
         let servers = groups::servers(&self.cx.site);
-        let mut health = self.read_health(&self.kube, &servers, CONNECT).await?;
+        let read = async { Ok(self.read_health(&self.kube, &servers, CONNECT).await?) };
+        let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
         let is_recent = |one: &WorkloadBaseline| Timestamp::now().duration_since(one.since) < STALE;
         let earlier = self.cx.find_intent(&[command], BASELINE, |_| true)?;
         let mut since = Timestamp::now();
@@ -306,18 +312,22 @@ impl<'a> ClusterWatch<'a> {
                 .hints(shorten_list(worse).map(|line| format!("worse than before: {line}")));
         }
         let mut wait = self.cx.wait().begin("the cluster to be as it was");
-        let mut is_announced = false;
         let (worse, short) = loop {
-            let (worse, short) = self.compare_once(before, effects).await;
+            let began = wait.duration();
+            let look = Box::pin(self.compare_once(before, effects));
+            let Ok((worse, short)) = self.cx.wait().unless_stopped(look).await else {
+                let why =
+                    StepFailure::new("all steps are done, but the check afterwards was stopped");
+                return OperationReport::from_interruption(why)
+                    .hint(NOT_COMPARED)
+                    .hints(report.next);
+            };
             let Some(first) = worse.first().filter(|_| wait.duration() < SETTLE) else {
                 break (worse, short);
             };
-            // The live line is only on a terminal.
-            if wait.duration() > ANNOUNCE && !std::mem::replace(&mut is_announced, true) {
-                let text = format!("waiting up to {} s, because {first}", SETTLE.as_secs());
-                self.cx.inform(None, text);
-            }
-            if wait.pause(PAUSE, first).await.is_err() {
+            // Each look lists all pods. The API server gets as much time for others.
+            let pause = PAUSE.max(wait.duration().saturating_sub(began));
+            if wait.pause(pause, first).await.is_err() {
                 break (worse, short);
             }
         };
@@ -353,7 +363,7 @@ pub(crate) async fn report_joined(
     subject: &str,
 ) -> OperationReport {
     let nodes = match open_kube(site, groups::control_plane_hosts(site)).await {
-        Ok(Some(kube)) => kube.nodes().await.ok(),
+        Ok(Some(kube)) => node::read_for_hosts(&kube, hosts).await.ok(),
         _ => None,
     };
     let is_cordoned = |host: &&String| {
@@ -395,15 +405,32 @@ pub(crate) async fn wait_for_workloads(
         ))
         .hint("run this command again")
     })?;
+    let find_worse = async |names: &BTreeSet<String>| {
+        let now = WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await?;
+        let mut worse = now.find_regressions(&baseline.workloads).into_iter();
+        Ok::<_, StepFailure>(worse.find(|(name, _)| names.contains(name)))
+    };
+    // While one is not back, the pods of other namespaces needn't be listed.
+    let awaited = Mutex::new(None::<String>);
     let look = async || {
-        let read = async { WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await };
-        // An API server may restart meanwhile.
-        Ok(read.await.map_err(|why| why.message).and_then(|now| {
-            let mut worse = now.find_regressions(&baseline.workloads).into_iter();
-            worse
-                .find(|(name, _)| names.contains(name))
-                .map_or(Ok(()), |(_, why)| Err(why))
-        }))
+        let read = async {
+            let mut awaited = awaited.lock().await;
+            let mut worse = None;
+            if let Some(name) = awaited.take().filter(|_| names.len() > 1) {
+                worse = find_worse(&[name].into()).await?;
+            }
+            if worse.is_none() {
+                worse = find_worse(names).await?;
+            }
+            let Some((name, why)) = worse else {
+                return Ok(());
+            };
+            *awaited = Some(name);
+            Err(StepFailure::new(why))
+        };
+        // A failure is only a reason to wait: an API server may restart meanwhile.
+        let read = cx.wait().unless_stopped(Box::pin(read)).await?;
+        Ok(read.map_err(|why| why.message))
     };
     let late = |why| {
         StepFailure::new(format!(

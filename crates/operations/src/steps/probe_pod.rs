@@ -77,11 +77,7 @@ impl PodProbe<'_> {
         limit: Duration,
         worked_before: Option<bool>,
     ) -> Result<(), StepFailure> {
-        // Only a node with another name than its host has to be sought among all.
-        let nodes = match self.kube.node(&host.to_ascii_lowercase()).await {
-            Ok(Some(own)) => vec![own],
-            _ => self.kube.nodes().await?,
-        };
+        let nodes = node::read_for_hosts(self.kube, &[host.to_owned()]).await?;
         let node = node::require_node(self.site, &nodes, host)?;
         let target = ProbeTarget::without_scheduler(host, node);
         self.verify_target(target, limit, worked_before).await
@@ -209,7 +205,7 @@ impl PodProbe<'_> {
 
     /// The taints are named now: a node that fails is removed again.
     async fn check_scheduled(&self, name: &str, mark: &str) -> Result<(), StepFailure> {
-        let pods = self.kube.pods_with(&format!("{LABEL}={mark}")).await?;
+        let pods = self.kube.system_pods(&format!("{LABEL}={mark}")).await?;
         if pods.iter().any(|pod| node_of(pod) == Some(name)) {
             return Ok(());
         }
@@ -238,12 +234,9 @@ impl PodProbe<'_> {
     ) -> Result<String, StepFailure> {
         let mut dns = self
             .kube
-            .pods_with("k8s-app in (kube-dns, coredns)")
+            .system_pods("k8s-app in (kube-dns, coredns)")
             .await?;
-        dns.retain(|pod| {
-            pod.metadata.deletion_timestamp.is_none()
-                && pod.metadata.namespace.as_deref() == Some("kube-system")
-        });
+        dns.retain(|pod| pod.metadata.deletion_timestamp.is_none());
         let is_elsewhere = dns
             .iter()
             .any(|pod| node_of(pod).is_some_and(|at| at != node));

@@ -32,7 +32,7 @@ pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 
 /// For a host to connect, and again to answer, where its route is only shown.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// How many workers of a big cluster are asked then.
+/// How many workers of a big cluster `status` asks.
 const SAMPLES: usize = 3;
 
 /// What one node knows.
@@ -222,15 +222,15 @@ pub(crate) async fn read_all(
     (read.into_iter().flatten().collect(), closed)
 }
 
-/// Only for people to read, so hosts that are slow are left out, and most workers of a big cluster. Also says how many those are.
-async fn read_quickly(site: &ClusterSite) -> (Vec<NodeRoute>, Option<String>) {
+/// Only for people to read, so hosts that are slow are left out, and all but `samples` workers of a big cluster. Also says how many those are.
+async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Option<String>) {
     let (mut hosts, workers) = (
         groups::planes_and_workers(site),
         groups::plain_workers(site),
     );
     let is_big = workers.len() > groups::FEW_WORKERS;
     if is_big {
-        for worker in &workers[SAMPLES..] {
+        for worker in &workers[samples..] {
             hosts.remove(worker);
         }
     }
@@ -257,7 +257,7 @@ async fn read_quickly(site: &ClusterSite) -> (Vec<NodeRoute>, Option<String>) {
 
 /// How nodes reach the API server, and how their balancers differ from the control plane.
 pub async fn summary(site: &ClusterSite) -> Vec<String> {
-    let (routes, left_out) = read_quickly(site).await;
+    let (routes, left_out) = read_quickly(site, SAMPLES).await;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let mut lines = describe(site, &routes);
     lines.extend(left_out);
@@ -280,7 +280,7 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
 
 /// How nodes reach the API server, for every plan.
 pub(crate) async fn plan_notes(site: &ClusterSite) -> Vec<String> {
-    let (routes, left_out) = read_quickly(site).await;
+    let (routes, left_out) = read_quickly(site, 0).await;
     describe(site, &routes)
         .into_iter()
         .chain(left_out)

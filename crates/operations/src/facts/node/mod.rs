@@ -10,7 +10,7 @@ pub mod api;
 pub mod parse_labels;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::{PLANES, control_plane_hosts};
+use crate::engine::groups::{FEW_WORKERS, PLANES, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -146,6 +146,33 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
             .filter(|node| addresses(node).any(|a| a == address));
         claiming.min_by_key(|node| !kopsrun_cluster::kube::is_ready(node))
     })
+}
+
+/// The node that has the name of this host. None says nothing: the host may be a node with another name.
+pub(crate) async fn read_namesake(kube: &KubeClient, host: &str) -> Option<Node> {
+    let name = host.to_ascii_lowercase();
+    // It becomes a part of a URL.
+    if !name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+    {
+        return None;
+    }
+    kube.node(&name).await.ok()?
+}
+
+/// Enough nodes to [`find`] these hosts among them. All are listed only for many hosts, or for one whose node has another name.
+pub(crate) async fn read_for_hosts(
+    kube: &KubeClient,
+    hosts: &[String],
+) -> Result<Vec<Node>, KubeError> {
+    if hosts.len() <= FEW_WORKERS {
+        let named = join_all(hosts.iter().map(|host| read_namesake(kube, host))).await;
+        if let Some(nodes) = named.into_iter().collect() {
+            return Ok(nodes);
+        }
+    }
+    kube.nodes().await
 }
 
 /// The host of the inventory that the node with this name is.

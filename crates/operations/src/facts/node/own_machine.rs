@@ -23,8 +23,7 @@ fn find_owner<'a>(
     id: &str,
     addresses: &[String],
 ) -> MachineOwner<'a> {
-    let has_address =
-        |node: &Node| internal_addresses(node).any(|one| addresses.iter().any(|own| own == one));
+    let has_address = |node: &Node| has_any_address(node, addresses);
     if is_on(own, id) && has_address(own) {
         return MachineOwner::Own;
     }
@@ -47,6 +46,16 @@ async fn read_owner<'a>(
         return Ok(MachineOwner::Own);
     }
     Ok(find_owner(own, nodes, id, &list_addresses(remote).await?))
+}
+
+/// True needs no look at other nodes. False is only a doubt.
+pub(crate) async fn has_id_and_address(own: &Node, remote: &RemoteHost) -> bool {
+    let read = tokio::try_join!(read_machine_id(remote), list_addresses(remote));
+    read.is_ok_and(|(id, addresses)| is_on(own, &id) && has_any_address(own, &addresses))
+}
+
+fn has_any_address(node: &Node, addresses: &[String]) -> bool {
+    internal_addresses(node).any(|one| addresses.iter().any(|own| own == one))
 }
 
 fn refuse_address(own: &Node, remote: &RemoteHost, whose: &str) -> StepFailure {

@@ -40,7 +40,7 @@ fn path_of(pod: &Pod) -> String {
 async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
     let (kube, (name, key)) = (&context.kube, KIND.config_map());
     let (nodes, wait) = (kube.nodes().await?, context.cx.wait());
-    let pods = kube.pods_with(SELECTOR).await?;
+    let pods = kube.system_pods(SELECTOR).await?;
     // Those that don't work go first: the change may be their repair. A node that is down can't end its pod, and reads the ConfigMap at its next start.
     let mut pods = Vec::from_iter(
         pods.iter()

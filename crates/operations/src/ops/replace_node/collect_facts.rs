@@ -104,9 +104,9 @@ async fn observe_machines(
         && !before.uid.is_empty()
         && (target != options.node || options.in_place && !member);
     let leaves = old.is_some() || unfinished && cx.site.host(&options.node).await.is_ok();
-    let observe_leave = async || {
+    let observe_leave = async |nodes: &[Node]| {
         if leaves {
-            remove::observe(cx, &leaving, kube).await.map(Some)
+            remove::observe(cx, &leaving, kube, nodes).await.map(Some)
         } else {
             Ok(None)
         }
@@ -114,7 +114,7 @@ async fn observe_machines(
     if target != options.node {
         return Ok(NodeReplacement {
             join: Some(join::observe(cx, request, &all, kube).await?),
-            leave: observe_leave().await?,
+            leave: observe_leave(&all).await?,
             before: Some(before.clone()),
             ..NodeReplacement::default()
         });
@@ -153,9 +153,10 @@ async fn observe_machines(
             forget_conditions(&mut all, node::name(old));
             joining = Some(join::observe(cx, request, &all, kube).await?);
             wait_until_unreachable(cx, kube, node::name(old)).await?;
+            all = kube.nodes().await?;
         }
     }
-    let leave = observe_leave().await?;
+    let leave = observe_leave(&all).await?;
     let joining = match joining {
         Some(joining) => joining,
         None => join::observe(cx, request, &all, kube).await?,

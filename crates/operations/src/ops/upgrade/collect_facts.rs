@@ -37,8 +37,8 @@ pub(super) async fn facts(
             Some((host, node::name(node)))
         })
         .collect();
-    let look = |node: Node| {
-        let host = hosts.iter().find(|(_, name)| *name == node::name(&node));
+    let look = |node| {
+        let host = hosts.iter().find(|(_, name)| *name == node::name(node));
         let host = host.map_or_else(String::new, |(host, _)| host.clone());
         let (plane, leads) = (
             control_plane_hosts.contains(&host),
@@ -50,9 +50,9 @@ pub(super) async fn facts(
             } else {
                 None
             };
-            let seen = observe_node(&node, host, options)?;
+            let seen = observe_node(node, host, options)?;
             if seen.chosen {
-                node::check_inventory_groups(site, &node, &seen.host)?;
+                node::check_inventory_groups(site, node, &seen.host)?;
             }
             Ok::<_, StepFailure>(ObservedNode {
                 plane,
@@ -64,7 +64,7 @@ pub(super) async fn facts(
             })
         }
     };
-    let looks = stream::iter(all.clone()).map(look).buffered(AT_ONCE);
+    let looks = stream::iter(&all).map(look).buffered(AT_ONCE);
     Ok(UpgradeFacts {
         nodes: looks.try_collect().await?,
         etcd,

@@ -11,7 +11,7 @@ use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, Roll
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
 use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::kube::{Node, is_ready};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -93,6 +93,7 @@ impl KubernetesChange {
     pub(super) async fn find_bundles(
         &self,
         rollout: &RollingContext,
+        nodes: &[Node],
     ) -> Result<Vec<String>, StepFailure> {
         let mut hosts: Vec<String> = self
             .targets()
@@ -100,10 +101,9 @@ impl KubernetesChange {
             .map(|one| one.node.host.clone())
             .collect();
         if self.targets().any(|one| one.node.plane) {
-            let nodes = rollout.kube.nodes().await?;
             let is_other = |host: &String| {
                 !hosts.contains(host)
-                    && node::find(&rollout.cx.site, &nodes, host).is_some_and(is_ready)
+                    && node::find(&rollout.cx.site, nodes, host).is_some_and(is_ready)
             };
             let others: Vec<String> = groups::planes_and_workers(&rollout.cx.site)
                 .into_iter()

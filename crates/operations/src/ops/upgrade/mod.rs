@@ -160,7 +160,7 @@ impl Operation for UpgradeOptions {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
             for (change, rollout) in &rolls {
                 programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
-                notes.extend(change.find_bundles(rollout).await?);
+                notes.extend(change.find_bundles(rollout, &nodes).await?);
             }
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);

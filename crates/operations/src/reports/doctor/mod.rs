@@ -13,11 +13,12 @@ use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::groups;
 use crate::facts::api_route::{self, NodeRoute};
 use crate::facts::etcd;
-use crate::facts::node::{self, api};
+use crate::facts::node::api;
 use crate::facts::template::diff;
 use crate::reports::cluster_status;
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::kube::Node;
 use kopsrun_connection::LinkError;
 pub use layout::LAYOUT;
 use machine::MachineReadings;
@@ -167,11 +168,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
                 .map(|(host, _)| host.as_str()),
         );
         let view = overview.etcd.as_ref().map(|etcd| &etcd.view);
-        let (drift, workloads) = tokio::join!(
-            check_likeness(site, &hosts),
-            Box::pin(workloads::check(site, &hosts, view))
-        );
-        findings.extend(drift.into_iter().flatten().chain(workloads));
+        findings.extend(Box::pin(workloads::check(site, &hosts, view)).await);
     }
     findings.extend(cluster::check_cluster(
         site,
@@ -191,10 +188,9 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     findings
 }
 
-async fn check_likeness(site: &ClusterSite, hosts: &[&str]) -> Option<Vec<DoctorFinding>> {
-    let nodes = node::open(site).await.ok()?.nodes().await.ok()?;
-    let odd = diff::find_odd_nodes(site, hosts, &nodes).await;
-    Some(Vec::from_iter(odd.into_iter().map(
+async fn check_likeness(site: &ClusterSite, hosts: &[&str], nodes: &[Node]) -> Vec<DoctorFinding> {
+    let odd = diff::find_odd_nodes(site, hosts, nodes).await;
+    Vec::from_iter(odd.into_iter().map(
         |diff::OddNode {
              host,
              peer,
@@ -207,7 +203,7 @@ async fn check_likeness(site: &ClusterSite, hosts: &[&str]) -> Option<Vec<Doctor
             DoctorFinding::new(&host, "drift", FindingState::Warning, text)
                 .advise(format!("kopsrun node diff {host} {peer}"))
         },
-    )))
+    ))
 }
 
 /// Only through `hosts`, which have answered: one that is off has cost its time already.

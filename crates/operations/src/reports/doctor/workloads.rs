@@ -29,6 +29,7 @@ pub(super) async fn check(
     hosts: &[&str],
     etcd: Option<&ClusterView>,
 ) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
     let all = async {
         let kube = node::open(site).await?;
         let nodes = kube.nodes().await?;
@@ -44,12 +45,14 @@ pub(super) async fn check(
                 check_volumes(&kube, &nodes)
             )
         };
-        let (machines, cluster) = tokio::join!(machines, cluster);
+        let likeness = super::check_likeness(site, hosts, &nodes);
+        let (machines, cluster, drift) = tokio::join!(machines, cluster, likeness);
+        findings.extend(drift);
         let (pods, webhooks, volumes) = cluster?;
         let unlisted = Vec::from_iter(check_inventory(site, &nodes));
         Ok::<_, StepFailure>([machines.concat(), pods, webhooks, volumes, unlisted].concat())
     };
-    let mut findings = all.await.unwrap_or_else(|why| {
+    let all = all.await.unwrap_or_else(|why| {
         vec![DoctorFinding::new(
             CLUSTER,
             "workloads",
@@ -57,6 +60,7 @@ pub(super) async fn check(
             format!("not checked: {why}"),
         )]
     });
+    findings.extend(all);
     if let Some(view) = etcd.filter(|view| !view.stale) {
         let mut planes = groups::control_plane_hosts(site);
         planes.retain(|host| hosts.contains(&host.as_str()));

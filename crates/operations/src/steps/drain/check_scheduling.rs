@@ -172,7 +172,7 @@ pub(crate) async fn prove_scheduler(
     kube.forget(&pod).await?;
     kube.create_pod(&pod).await?;
     let look = async || {
-        let now = kube.pods_with(LABEL).await?;
+        let now = kube.system_pods(LABEL).await?;
         let own = now
             .iter()
             .find(|one| one.metadata.name == pod.metadata.name);

@@ -15,14 +15,14 @@ pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 
 use crate::engine::{StepFailure, WaitControl};
 use kopsrun_cluster::kube::{
-    DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, controller, is_ready,
-    is_unreachable,
+    DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, PodListVersion, controller,
+    is_ready, is_unreachable,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How often the pods of the node are looked at.
+/// The pods of the node are listed at most so often.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a pod that a budget guards is left alone before it is asked for again.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -67,6 +67,7 @@ pub struct PodSurvey {
     pub evict: Vec<Pod>,
     pub stay: usize,
     pub refuse: Vec<(PodLoss, Pod)>,
+    version: PodListVersion,
 }
 
 impl DrainSettings {
@@ -75,8 +76,11 @@ impl DrainSettings {
             emptydir: self.emptydir,
             unmanaged: self.unmanaged,
         };
-        let mut survey = PodSurvey::default();
-        let pods = kube.pods_on(node, &self.selector).await?;
+        let (pods, version) = kube.pods_with_version(node, &self.selector).await?;
+        let mut survey = PodSurvey {
+            version,
+            ..PodSurvey::default()
+        };
         let may_return = |pod: &Pod| {
             classify_pod(pod, consent) == PodAction::Evict && classify_pods::ignores_cordon(pod)
         };
@@ -103,35 +107,53 @@ impl DrainSettings {
     }
 }
 
+/// `losses`: each with its pod, as `namespace/name`.
+pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFailure> {
+    /// A kubelet's default limit: all pods of one node are named.
+    const NAMED: usize = 110;
+    let of = |loss| {
+        let pods = losses.iter().filter(move |(l, _)| *l == loss);
+        let pods = Vec::from_iter(pods.map(|(_, pod)| pod.as_str()));
+        if pods.len() > NAMED {
+            list_some(pods)
+        } else {
+            pods.join(", ")
+        }
+    };
+    let (emptydir, unmanaged) = (of(PodLoss::EmptyDir), of(PodLoss::Unmanaged));
+    if losses.is_empty() {
+        return Ok(());
+    }
+    let mut failure = StepFailure::new("the drain would lose pods or data permanently");
+    if !emptydir.is_empty() {
+        failure = failure
+            .hint(format!(
+                "these pods have data in emptyDir volumes: {emptydir}"
+            ))
+            .hint("to accept the loss of that data: --delete-emptydir-data");
+    }
+    if !unmanaged.is_empty() {
+        failure = failure
+            .hint(format!(
+                "these pods have no controller to recreate them: {unmanaged}"
+            ))
+            .hint("to accept the loss of these pods: --force");
+    }
+    Err(failure)
+}
+
 impl PodSurvey {
+    pub(crate) fn list_losses(&self) -> Vec<(PodLoss, String)> {
+        Vec::from_iter(
+            self.refuse
+                .iter()
+                .map(|(loss, pod)| (*loss, pod_label(pod))),
+        )
+    }
+
     /// Nothing would be lost that nobody has agreed to.
     pub fn check_allowed_losses(&self) -> Result<(), StepFailure> {
-        let of = |loss| {
-            let pods = self.refuse.iter().filter(move |(l, _)| *l == loss);
-            pods.map(|(_, pod)| pod_label(pod)).collect::<Vec<_>>()
-        };
-        let (emptydir, unmanaged) = (of(PodLoss::EmptyDir), of(PodLoss::Unmanaged));
-        if self.refuse.is_empty() {
-            return Ok(());
-        }
-        let mut failure = StepFailure::new("the drain would lose pods or data permanently");
-        if !emptydir.is_empty() {
-            failure = failure
-                .hint(format!(
-                    "these pods have data in emptyDir volumes: {}",
-                    emptydir.join(", ")
-                ))
-                .hint("to accept the loss of that data: --delete-emptydir-data");
-        }
-        if !unmanaged.is_empty() {
-            failure = failure
-                .hint(format!(
-                    "these pods have no controller to recreate them: {}",
-                    unmanaged.join(", ")
-                ))
-                .hint("to accept the loss of these pods: --force");
-        }
-        Err(failure)
+        refuse_losses(&self.list_losses())
     }
 
     /// What the evictions do to applications even when all goes well, for the plan.
@@ -250,6 +272,12 @@ pub async fn drain(
         }
         wait.pause(PAUSE, &format!("pods left on {node}: {}", left.len()))
             .await?;
+        // Before Kubernetes 1.31, each list of one node's pods makes etcd read all pods.
+        let longest = AGAIN
+            .saturating_sub(PAUSE)
+            .min(limit.saturating_sub(wait.duration()));
+        let change = tokio::time::timeout(longest, kube.watch_pods(&survey.version));
+        control.unless_stopped(Box::pin(change)).await?.ok();
     }
 }
 
@@ -301,7 +329,7 @@ fn uid(pod: &Pod) -> String {
 }
 
 /// `Deployment default/web`
-fn owner(pod: &Pod) -> String {
+pub(crate) fn owner(pod: &Pod) -> String {
     match controller(pod) {
         Some((kind, name)) => format!(
             "{kind} {}/{name}",

@@ -130,7 +130,7 @@ impl JoinContext {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             owners.any(|owner| owner.kind == "DaemonSet" || owner.kind == "Node" && has_same_role)
         });
-        pods.extend(self.kube.pods_with("k8s-app=kube-dns").await?);
+        pods.extend(self.kube.system_pods("k8s-app=kube-dns").await?);
         let specs = pods.iter().filter_map(|pod| pod.spec.as_ref());
         let containers = specs.flat_map(|spec| {
             spec.init_containers

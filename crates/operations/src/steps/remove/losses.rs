@@ -38,7 +38,7 @@ async fn find_left_behind(
     pods: &[Pod],
     volumes: &ClaimedVolumes,
 ) -> Result<Vec<LocalVolume>, StepFailure> {
-    let idle = read_idle_templates(kube).await?;
+    let idle = read_idle_templates(kube, &|pod| volumes.has_unpinned(pod)).await?;
     let mut candidates = volumes.list_unpinned(&Vec::from_iter(pods.iter().chain(&idle)));
     // No other word may reach `find`, which would take it for an expression.
     candidates.retain(|(path, _)| path.starts_with('/'));
@@ -94,10 +94,14 @@ impl NodeLosses {
         let successor = options.successor.as_ref().filter(|host| !has_joined(host));
         let successor = successor.map(|host| rename_node(own, host));
         let mut placement = PodPlacement::new(nodes.iter().chain(&successor), volumes);
+        // The search needs all pods of the cluster, and a machine that stays loses nothing.
+        let machine = machine.filter(|_| !comes_back(options));
         let mut with_data = Vec::new();
         if !evicted.is_empty() || machine.is_some() {
             let visit = |pod: Pod| {
-                placement.add_pod(&pod);
+                if !evicted.is_empty() {
+                    placement.add_pod(&pod);
+                }
                 let is_movable = !is_of_kind(&pod, "DaemonSet") && !is_of_kind(&pod, "Node");
                 if machine.is_some() && is_movable && volumes.has_unpinned(&pod) {
                     with_data.push(pod);

@@ -124,21 +124,41 @@ impl RemoveFindings {
     }
 }
 
-/// Reads the node, its pods and its machine, and refuses where it may not leave.
+/// The nodes that [`observe`] needs. A drain needs only its own and the cordoned ones, unless pods have to find a place.
+pub(crate) async fn read_nodes(
+    site: &ClusterSite,
+    options: &RemoveOptions,
+    kube: &KubeClient,
+) -> Result<Vec<Node>, StepFailure> {
+    if options.goal == RemoveGoal::Drain
+        && let Some(own) = node::read_namesake(kube, &options.node).await
+        // A host with another name may turn out to be another node.
+        && (site.inventory.has_host(&options.node) || node::host(site, std::slice::from_ref(&own), node::name(&own)).is_none())
+        && options.drain.survey(kube, node::name(&own)).await?.evict.is_empty()
+    {
+        let mut nodes = kube.cordoned_nodes().await?;
+        nodes.retain(|other| node::name(other) != node::name(&own));
+        nodes.push(own);
+        return Ok(nodes);
+    }
+    Ok(kube.nodes().await?)
+}
+
+/// Reads the node's pods and its machine, and refuses where it may not leave.
 pub(crate) async fn observe(
     cx: &RunContext,
     options: &RemoveOptions,
     kube: &KubeClient,
+    nodes: &[Node],
 ) -> Result<RemoveFindings, StepFailure> {
-    let nodes = kube.nodes().await?;
     let mut options = options.clone();
     // Named as Kubernetes calls it.
     if !cx.site.inventory.has_host(&options.node)
-        && let Some(host) = node::host(&cx.site, &nodes, &options.node)
+        && let Some(host) = node::host(&cx.site, nodes, &options.node)
     {
         options.node = host;
     }
-    let (facts, remote, membership) = collect_facts(cx, &options, kube, &nodes).await?;
+    let (facts, remote, membership) = collect_facts(cx, &options, kube, nodes).await?;
     plan::check_rules(&facts, &options)?;
     let mut notes = Vec::new();
     if facts.membership.is_some()
@@ -149,7 +169,7 @@ pub(crate) async fn observe(
         notes.push(format!("the backup {set} is recent and verified"));
     }
     if options.goal == RemoveGoal::Remove
-        && let Some(finalizers) = node::find(&cx.site, &nodes, &options.node)
+        && let Some(finalizers) = node::find(&cx.site, nodes, &options.node)
             .and_then(|node| node.metadata.finalizers.as_ref())
     {
         notes.push(format!(
@@ -273,9 +293,15 @@ async fn collect_facts(
         survey.check_allowed_losses()?;
         drain::check_admission(kube, (&survey.evict, &options.drain), cx.wait()).await?;
     }
-    let volumes = ClaimedVolumes::read(kube).await?;
     let unasked = survey.refuse.iter().map(|(_, pod)| pod);
     let evicted = Vec::from_iter(survey.evict.iter().chain(unasked).cloned());
+    let (mut volumes, mut budgets) = (ClaimedVolumes::default(), Vec::new());
+    if !evicted.is_empty() {
+        budgets = kube.budgets().await?;
+    }
+    if !evicted.is_empty() || options.goal == RemoveGoal::Remove {
+        volumes = ClaimedVolumes::read(kube).await?;
+    }
     let own_pods = match options.goal {
         RemoveGoal::Remove => kube.pods_on(node, "").await?,
         RemoveGoal::Drain => Vec::new(),
@@ -285,7 +311,6 @@ async fn collect_facts(
     let mut at_stake =
         losses::NodeLosses::read(kube, options, leaving, (nodes, &volumes), pods).await?;
     at_stake.side_effects = survey.describe_side_effects(&volumes);
-    let others = nodes.iter().filter(|other| node::name(other) != node);
     let is_member = crate::engine::groups::is_member(site, &options.node);
     // A member that is replaced has its steps already.
     let (membership, membership_notes) =
@@ -312,7 +337,6 @@ async fn collect_facts(
     } else {
         0
     };
-    let others: Vec<Node> = others.cloned().collect();
     let facts = RemoveFacts {
         node: node.to_owned(),
         there: found.is_some(),
@@ -329,7 +353,7 @@ async fn collect_facts(
         other_machine,
         former_address,
         cordoned: found.and_then(cordoned_by),
-        others_at_work: concurrent_maintenance::find_maintenance(kube, &others).await?,
+        others_at_work: concurrent_maintenance::find_maintenance_beside(kube, nodes, node).await?,
         evict: survey.evict.len(),
         stay: survey.stay,
         losses: survey
@@ -337,7 +361,7 @@ async fn collect_facts(
             .iter()
             .map(|(_, pod)| pod_label(pod))
             .collect(),
-        blocked: survey.blocking_budgets(&kube.budgets().await?).collect(),
+        blocked: survey.blocking_budgets(&budgets).collect(),
         at_stake,
     };
     Ok((facts, remote, membership))

@@ -15,9 +15,9 @@ use crate::wording::list_some;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::Timestamp;
-use kopsrun_cluster::kube::{Node, is_ready, taints};
+use kopsrun_cluster::kube::{Node, is_ready, pod_is_ready, taints};
 use kopsrun_cluster::machine::ComponentKind;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long the cluster may take to get well after the last node.
@@ -142,15 +142,22 @@ impl RollingContext {
                     survey.evict,
                 ))
             });
-        let surveys: Vec<_> = stream::iter(each).buffered(AT_ONCE).try_collect().await?;
-        if surveys.iter().any(|(_, is_held, _)| *is_held) {
-            return Ok(());
+        let mut surveys = stream::iter(each).buffered(AT_ONCE);
+        let (mut leaving, mut samples) = (Vec::new(), BTreeMap::new());
+        while let Some((name, is_held, pods)) = surveys.try_next().await? {
+            if is_held {
+                return Ok(());
+            }
+            leaving.push((name, Vec::from_iter(pods.iter().filter_map(workload_name))));
+            let ready = pods.into_iter().filter(pod_is_ready);
+            samples.extend(ready.map(|pod| (workload_name(&pod), pod)));
         }
-        let (mut moved, mut evicted) = (self.progress.moved.lock().await, Vec::new());
-        for (name, _, pods) in surveys {
-            let own = moved.entry(name.clone()).or_default();
-            own.extend(pods.iter().filter_map(workload_name));
-            evicted.extend(pods);
+        let (mut moved, evicted) = (
+            self.progress.moved.lock().await,
+            Vec::from_iter(samples.into_values()),
+        );
+        for (name, workloads) in leaving {
+            moved.entry(name.clone()).or_default().extend(workloads);
         }
         if !settings.allow_downtime {
             let due = moved

@@ -2,14 +2,27 @@
 
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::volumes::ClaimedVolumes;
+use crate::facts::workloads::has_finished;
 use crate::steps::drain::placement::PodPlacement;
 use crate::steps::drain::{self, PodSurvey};
 use crate::wording::list_some;
-use futures::stream::{self, StreamExt, TryStreamExt};
-use kopsrun_cluster::kube::KubeClient;
+use futures::future::try_join_all;
+use kopsrun_cluster::kube::{DisruptionBudget, KubeClient, Pod, pod_is_ready};
+use kopsrun_journal::EventSink;
+use std::collections::BTreeSet;
 
 /// How many nodes are looked at at once.
 pub(crate) const AT_ONCE: usize = 16;
+
+/// Pods with the same key add the same to a plan, unless they have data on their node.
+fn sample_key<'a>(pod: &Pod, budgets: &'a [DisruptionBudget]) -> (String, [bool; 2], Vec<&'a str>) {
+    let guards = budgets.iter().filter(|budget| budget.guards(pod));
+    (
+        drain::owner(pod),
+        [pod_is_ready(pod), has_finished(pod)],
+        guards.map(DisruptionBudget::name).collect(),
+    )
+}
 
 /// Refuses what nobody has agreed to lose, and pods that the cluster couldn't start again. Says what will hold the drains up.
 pub(crate) async fn survey_pods(
@@ -18,28 +31,28 @@ pub(crate) async fn survey_pods(
     targets: &[&super::RollingTarget],
     settings: &drain::DrainSettings,
 ) -> Result<Vec<String>, StepFailure> {
-    let surveys = targets.iter().map(|t| settings.survey(kube, &t.name));
-    let surveys: Vec<PodSurvey> = stream::iter(surveys)
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await?;
     let (nodes, budgets) = tokio::try_join!(kube.nodes(), kube.budgets())?;
     let volumes = ClaimedVolumes::read(kube).await?;
     let mut placement = PodPlacement::new(&nodes, &volumes);
-    if surveys.iter().any(|survey| !survey.evict.is_empty()) {
-        kube.for_each_pod(None, |pod| placement.add_pod(&pod))
-            .await?;
+    let (mut whole, mut sampled) = (PodSurvey::default(), BTreeSet::new());
+    let (mut stranded, mut losses) = (Vec::new(), Vec::new());
+    cx.progress("checking the pods of the nodes".to_owned());
+    for some in targets.chunks(AT_ONCE) {
+        let surveys = try_join_all(some.iter().map(|t| settings.survey(kube, &t.name))).await?;
+        for (target, survey) in some.iter().zip(surveys) {
+            // The first pod that has to move.
+            if sampled.is_empty() && !survey.evict.is_empty() {
+                kube.for_each_pod(None, |pod| placement.add_pod(&pod))
+                    .await?;
+            }
+            stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));
+            losses.extend(survey.list_losses());
+            let is_kept =
+                |pod: &Pod| sampled.insert(sample_key(pod, &budgets)) || volumes.has_unpinned(pod);
+            whole.evict.extend(survey.evict.into_iter().filter(is_kept));
+        }
     }
-    let mut stranded = Vec::new();
-    for (target, survey) in targets.iter().zip(&surveys) {
-        stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));
-    }
-    let mut whole = PodSurvey::default();
-    for survey in surveys {
-        whole.evict.extend(survey.evict);
-        whole.refuse.extend(survey.refuse);
-    }
-    whole.check_allowed_losses()?;
+    drain::refuse_losses(&losses)?;
     // A node that an earlier run has left out of service comes first, and may be what repairs the cluster.
     if !nodes.iter().any(crate::steps::maintenance_cordon::is_held) {
         drain::check_admission(kube, (&whole.evict, settings), cx.wait()).await?;

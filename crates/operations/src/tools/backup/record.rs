@@ -174,16 +174,18 @@ async fn read_cluster(site: &ClusterSite) -> Result<ClusterSoftware, StepFailure
 pub(crate) async fn read_images(
     kube: &KubeClient,
 ) -> Result<BTreeMap<String, String>, StepFailure> {
-    let pods = kube.objects("/api/v1/namespaces/kube-system/pods").await?;
-    let containers = (pods.iter().flatten())
-        .filter_map(|pod| pod["status"]["containerStatuses"].as_array())
-        .flatten();
     let digest = |container: &Json| {
         // An image that was imported has only the id of its configuration, which can't be compared with a registry's digest.
         let (_, digest) = container["imageID"].as_str()?.split_once('@')?;
         Some((container["image"].as_str()?.to_owned(), digest.to_owned()))
     };
-    Ok(containers.filter_map(digest).collect())
+    let mut images = BTreeMap::new();
+    let add = |pod: Json| {
+        images.extend(settings::items(&pod["status"]["containerStatuses"]).filter_map(digest));
+    };
+    kube.for_each_object("/api/v1/namespaces/kube-system/pods", add)
+        .await?;
+    Ok(images)
 }
 
 #[cfg(test)]

@@ -38,14 +38,13 @@ fn full_name(object: &Json) -> String {
     )
 }
 
-/// The data says Ready of pods that ran on the old machines: only containers that started after the backup count.
-fn measure_progress(pods: &[Json], owners: &[Json], taken: Timestamp) -> WorkloadProgress {
-    let mut progress = WorkloadProgress::default();
-    for pod in pods {
+impl WorkloadProgress {
+    /// The data says Ready of pods that ran on the old machines: only containers that started after the backup count.
+    fn count_pod(&mut self, pod: &Json, taken: Timestamp) {
         let status = &pod["status"];
         let has_ended = ["Succeeded", "Failed"].contains(&text(&status["phase"]));
         if has_ended || !pod["metadata"]["deletionTimestamp"].is_null() {
-            continue;
+            return;
         }
         let conditions = || items(&status["conditions"]);
         let is_new = items(&status["containerStatuses"]).all(|container| {
@@ -53,24 +52,23 @@ fn measure_progress(pods: &[Json], owners: &[Json], taken: Timestamp) -> Workloa
             started.is_ok_and(|started| started > taken)
         });
         if is_new && conditions().any(|one| one["type"] == "Ready" && one["status"] == "True") {
-            progress.ready += 1;
+            self.ready += 1;
         } else if conditions().any(|one| one["reason"] == "Unschedulable") {
-            progress.unschedulable.push(full_name(pod));
+            self.unschedulable.push(full_name(pod));
         } else {
-            progress.starting.push(full_name(pod));
+            self.starting.push(full_name(pod));
         }
     }
-    // Pods that a webhook has kept out so far don't exist yet.
-    for set in owners {
+
+    /// Pods that a webhook has kept out so far don't exist yet.
+    fn count_owner(&mut self, set: &Json) {
         if set["status"]["replicas"].as_u64().unwrap_or(0)
             < set["spec"]["replicas"].as_u64().unwrap_or(0)
         {
-            progress
-                .starting
+            self.starting
                 .push(format!("missing pods of {}", full_name(set)));
         }
     }
-    progress
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
@@ -79,18 +77,14 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
         rebuild_context.cx.wait().begin("pods"),
     );
     let progress = loop {
-        let pods = kube.objects("/api/v1/pods").await?.unwrap_or_default();
-        let mut owners = kube
-            .objects("/apis/apps/v1/replicasets")
-            .await?
-            .unwrap_or_default();
-        owners.extend(
-            kube.objects("/apis/apps/v1/statefulsets")
-                .await?
-                .unwrap_or_default(),
-        );
-        let progress =
-            measure_progress(&pods, &owners, rebuild_context.contents.set.manifest.taken);
+        let mut progress = WorkloadProgress::default();
+        let taken = rebuild_context.contents.set.manifest.taken;
+        kube.for_each_object("/api/v1/pods", |pod| progress.count_pod(&pod, taken))
+            .await?;
+        for path in ["/apis/apps/v1/replicasets", "/apis/apps/v1/statefulsets"] {
+            kube.for_each_object(path, |set| progress.count_owner(&set))
+                .await?;
+        }
         if progress.starting.is_empty() || wait.duration() > rebuild_context.workload_timeout {
             break progress;
         }
@@ -147,11 +141,11 @@ mod tests {
             json!({ "status": { "phase": "Succeeded" } }),
         ];
         let set = json!({ "metadata": { "namespace": "shop", "name": "web" }, "spec": { "replicas": 1 } });
-        let found = measure_progress(
-            &pods,
-            &[set],
-            "2026-01-02T00:00:00Z".parse().expect("a time"),
-        );
+        let mut found = WorkloadProgress::default();
+        for pod in &pods {
+            found.count_pod(pod, "2026-01-02T00:00:00Z".parse().expect("a time"));
+        }
+        found.count_owner(&set);
         assert_eq!(found.ready, 1);
         assert_eq!(found.starting, ["shop/old", "missing pods of shop/web"]);
     }

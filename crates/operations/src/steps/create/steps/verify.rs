@@ -151,7 +151,7 @@ async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, S
 
 async fn list_dns_pods(kube: &KubeClient) -> Result<Vec<Pod>, String> {
     let mut pods = kube
-        .pods_with("k8s-app=kube-dns")
+        .system_pods("k8s-app=kube-dns")
         .await
         .map_err(|error| error.to_string())?;
     pods.retain(|pod| {
