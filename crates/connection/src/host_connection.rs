@@ -241,6 +241,8 @@ impl HostConnection {
             .programs()
             .await
             .map_err(|reason| self.no_agent(reason))?;
+        // Uploads to thousands of hosts at once would share one link, and all miss their time limit.
+        let _turn = self.pool.logins.acquire().await;
         let first = first();
         let frame = first.as_ref().map_or(&[][..], FirstTask::frame);
         let (mut careful, mut skip) = (false, Vec::new());

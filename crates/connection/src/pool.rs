@@ -37,7 +37,7 @@ pub(super) struct SharedPool {
     pinned_keys: Mutex<HashMap<String, String>>,
     /// Hosts that are being connected to.
     sockets: Semaphore,
-    logins: Semaphore,
+    pub(super) logins: Semaphore,
     /// By address or bastion.
     handshakes: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// By the way to them and the share of hosts.

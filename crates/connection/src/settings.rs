@@ -28,7 +28,7 @@ pub struct ConnectionSettings {
     pub bootstrap_timeout: Duration,
     /// Somebody has chosen `connect_timeout`, so no host is given up sooner.
     pub is_timeout_chosen: bool,
-    /// How many hosts exchange keys and log in at the same time.
+    /// How many hosts exchange keys, log in or start their agent at the same time.
     pub parallel: usize,
     /// How many sockets may wait for their host or for their turn. A host that is off costs no more than its socket.
     pub parallel_sockets: usize,
