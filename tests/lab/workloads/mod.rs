@@ -309,6 +309,7 @@ fn swapped_addresses_are_refused(lab: &TestLab) {
     );
     run(lab, "patch --limit node4 --reboot always --yes").says(5, &[refusal]);
     run(lab, "remove-node node4 --yes").says(5, &[refusal]);
+    run(lab, "replace-node node4 --plan").says(5, &[refusal]);
     run(lab, "doctor").says(2, &["leads to the machine of the node node5"]);
     fs::write(lab.inventory(), text).expect("written");
 }

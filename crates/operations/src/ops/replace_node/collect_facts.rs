@@ -5,7 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::LeavingPlane;
-use crate::facts::node;
+use crate::facts::node::{self, own_machine};
 use crate::steps::join::ReplacedNode;
 use crate::steps::order::NodePlacement;
 use crate::steps::{join, remove, route};
@@ -120,7 +120,7 @@ async fn observe_machines(
         });
     }
     let same = match old {
-        Some(old) if !is_unconfirmed => is_the_same(&cx.site, options, old).await?,
+        Some(old) if !is_unconfirmed => is_the_same(&cx.site, options, old, &all).await?,
         _ => false,
     };
     if let Some(address) = former.first().filter(|_| same) {
@@ -188,9 +188,14 @@ async fn is_the_same(
     site: &ClusterSite,
     options: &ReplaceOptions,
     old: &Node,
+    all: &[Node],
 ) -> Result<bool, StepFailure> {
     match site.host(&options.node).await {
-        Ok(machine) => node::runs_on_machine(old, &machine).await,
+        Ok(machine) => {
+            // As a new machine it would look like a clone, and the advice for that would reset a healthy node.
+            own_machine::refuse_other_node(old, all, &machine).await?;
+            node::runs_on_machine(old, &machine).await
+        }
         Err(why) if is_ready(old) => Err(why.into()),
         Err(why) => {
             let (node, why) = (&options.node, StepFailure::from(why));
