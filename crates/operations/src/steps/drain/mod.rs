@@ -14,6 +14,7 @@ pub(crate) use check_scheduling::{check_admission, prove_scheduler};
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 
 use crate::engine::{StepFailure, WaitControl};
+use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{
     DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, PodListVersion, controller,
     is_ready, is_unreachable,
@@ -26,6 +27,8 @@ use std::time::{Duration, Instant};
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long a pod that a budget guards is left alone before it is asked for again.
 const AGAIN: Duration = Duration::from_secs(5);
+/// After so long without an event, the connection of a watch may be dead.
+const LONGEST_WATCH: Duration = Duration::from_secs(20);
 
 /// How long no API server may answer. One that dies has done it no harm: the pods that are asked to end do so.
 const SILENCE: Duration = Duration::from_secs(120);
@@ -202,7 +205,7 @@ impl PodSurvey {
                 budget.status.desired_healthy
             ))
         });
-        shared.into_iter().chain(full)
+        shorten_list(shared.into_iter().chain(full).collect())
     }
 }
 
@@ -270,12 +273,23 @@ pub async fn drain(
                 asked.insert(key, (Instant::now(), why));
             }
         }
-        wait.pause(PAUSE, &format!("pods left on {node}: {}", left.len()))
-            .await?;
+        let blocked = left
+            .iter()
+            .find_map(|pod| Some((*pod, asked.get(&uid(pod))?.1.as_deref()?)));
+        let (pod, why) = blocked.unwrap_or((left[0], "it has not ended yet"));
+        let reason = format!(
+            "pods left on {node}: {}; {}: {why:.200}",
+            left.len(),
+            pod_label(pod)
+        );
+        wait.pause(PAUSE, &reason).await?;
         // Before Kubernetes 1.31, each list of one node's pods makes etcd read all pods.
-        let longest = AGAIN
-            .saturating_sub(PAUSE)
-            .min(limit.saturating_sub(wait.duration()));
+        let longest = if left.iter().all(|pod| is_terminating(pod)) {
+            LONGEST_WATCH
+        } else {
+            AGAIN.saturating_sub(PAUSE)
+        };
+        let longest = longest.min(limit.saturating_sub(wait.duration()));
         let change = tokio::time::timeout(longest, kube.watch_pods(&survey.version));
         control.unless_stopped(Box::pin(change)).await?.ok();
     }
