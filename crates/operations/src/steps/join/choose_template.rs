@@ -13,6 +13,9 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::{Node, is_ready};
 use std::collections::{BTreeSet, VecDeque};
 
+/// Once there is a template, the search for nodes to compare it with ends after so many that are unfit.
+const MOST_UNFIT: usize = 10;
+
 pub(super) struct ChosenTemplate {
     pub(super) template: TemplateNode,
     pub(super) node: Node,
@@ -89,7 +92,8 @@ pub(super) async fn choose_template(
         let mut rest =
             (candidates.iter()).filter_map(|host| Some((host, node::find(site, all, host)?)));
         let (mut answering, mut failures) = (VecDeque::new(), 0usize);
-        while read.len() < compare_nodes::READ {
+        let mut unfit = 0;
+        while read.len() < compare_nodes::READ && (read.is_empty() || unfit < MOST_UNFIT) {
             // Nodes of the other role can only confirm programs.
             if !is_alike && choose(&read).is_some_and(|choice| choice.programs.is_empty()) {
                 break;
@@ -128,7 +132,10 @@ pub(super) async fn choose_template(
             for ((host, _), result) in batch.iter().zip(join_all(reads).await) {
                 match result {
                     Ok(peer) => read.push(peer),
-                    Err(why) => closed.push(((*host).clone(), why)),
+                    Err(why) => {
+                        unfit += 1;
+                        closed.push(((*host).clone(), why));
+                    }
                 }
             }
         }
@@ -202,7 +209,7 @@ fn describe_comparison(
     }
     match &choice.settings {
         None => notes.push(format!(
-            "{name} is the only node with its role: its settings are copied without a comparison"
+            "no other node with the role of {name} was read: its settings are copied without a comparison"
         )),
         Some((_, paths)) if paths.is_empty() => {}
         Some((other, paths)) => {
