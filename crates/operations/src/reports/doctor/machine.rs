@@ -2,6 +2,7 @@
 
 use super::{DoctorFinding, FindingState};
 use crate::engine::StepFailure;
+use crate::wording::list_some;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_health::disk::{self, DiskUse, FULL, INODES, SPACE};
@@ -202,7 +203,10 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
             .into_iter()
             .filter(|(text, hosts)| !text.is_empty() && hosts.len() > 1);
         shared
-            .map(|(text, hosts)| (text.to_owned(), hosts.join(" and ")))
+            .map(|(text, hosts)| match hosts[..] {
+                [first, second] => (text.to_owned(), format!("{first} and {second}")),
+                _ => (text.to_owned(), list_some(hosts)),
+            })
             .collect::<Vec<_>>()
     };
     for (_, hosts) in same(|machine| &machine.id) {
