@@ -298,7 +298,10 @@ fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure>
             .into_iter()
             .fold(Diagnostic::new(message), Diagnostic::hint),
         error => Diagnostic::new(format!("the backup set {name} is damaged: {error}"))
-            .hint("it can't be restored: use a copy from another store, or remove it"),
+            .hint("it can't be restored: use a copy from another store, or remove it")
+            .hint(format!(
+                "if only its copy to a store was interrupted: kopsrun backup copy {name}"
+            )),
     });
     Err(CliFailure {
         kind: ExitKind::Failed,
