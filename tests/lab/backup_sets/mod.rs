@@ -1,5 +1,7 @@
 //! `kopsrun backup create|list|show|verify|fetch|drill|prune` against real etcd on real machines. Needs root and the lab.
 
+mod stores;
+
 use crate::machines::{TestLab, mode};
 use serde_json::Value;
 use std::fs;
@@ -33,6 +35,10 @@ fn backups(lab: &TestLab) -> PathBuf {
 
 /// Names of complete sets, the oldest first.
 fn sets(lab: &TestLab) -> Vec<String> {
+    list_sets(lab, "cluster-")
+}
+
+fn list_sets(lab: &TestLab, prefix: &str) -> Vec<String> {
     let mut names: Vec<String> = fs::read_dir(backups(lab))
         .into_iter()
         .flatten()
@@ -40,7 +46,7 @@ fn sets(lab: &TestLab) -> Vec<String> {
             let name = entry.expect("an entry").file_name();
             name.into_string().expect("text")
         })
-        .filter(|name| name.starts_with("cluster-"))
+        .filter(|name| name.starts_with(prefix))
         .collect();
     names.sort();
     names
@@ -86,7 +92,7 @@ fn a_set_holds_a_cluster_and_proves_it() {
     damaged_sets_are_never_verified(&lab, &plain);
     sets_of_other_clusters_are_never_verified(&lab, &plain);
     old_sets_go_by_rule(&lab, &plain);
-    copies_lie_on_a_disk_and_on_another_host(&lab);
+    stores::copies_lie_on_a_disk_and_on_another_host(&lab);
     crate::backup_api_server::a_set_follows_the_api_servers_flags(&lab);
 }
 
@@ -100,11 +106,7 @@ fn the_snapshot_is_stored_while_a_worker_hangs() {
     lab.run(&["freeze", "node4"]);
     let file = lab.write("passphrase", "correct horse battery staple");
     let key = ["--passphrase-file", file.to_str().expect("text")];
-    let list_snapshots = || {
-        let entries = fs::read_dir(backups(&lab)).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        Vec::from_iter(names.filter(|name| name.starts_with("etcd-")))
-    };
+    let list_snapshots = || list_sets(&lab, "etcd-");
     let start_until_stored = |count| {
         let mut run = lab.start(&[&["backup", "create", "--timeout", "120"][..], &key].concat());
         while list_snapshots().len() < count {
@@ -618,118 +620,4 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
     lab.succeed(&dry[..6])
         .says(0, &[&format!("removed {sealed}")]);
     assert_eq!(sets(lab), ["cluster-20200101-000000", plain, phrase]);
-}
-
-/// The host is no node of the cluster, and its account may do nothing but SFTP.
-fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
-    const BOX: &str = "sftp://box/~/sets";
-    let account = "printf 'Match User ops\n  ForceCommand internal-sftp\n' >/etc/ssh/sshd_config.d/box.conf; \
-        systemctl reload ssh; install -d -o ops /home/ops/sets";
-    lab.sh("node3", account);
-    let disk = lab.home().join("disk");
-    fs::create_dir(&disk).expect("made");
-    let disk = disk.to_str().expect("text");
-    let address = lab.run(&["ip", "node3"]);
-    let text = fs::read_to_string(lab.inventory()).expect("an inventory");
-    let text = text
-        .replace(
-            "  vars:\n",
-            &format!("  vars:\n    kopsrun_stores: [{BOX}, {disk}]\n"),
-        )
-        .replace(
-            "  hosts:\n    node1",
-            &format!(
-                "  hosts:\n    box: {{ansible_host: {}, ansible_user: ops}}\n    node1",
-                address.trim()
-            ),
-        );
-    fs::write(lab.inventory(), text).expect("written");
-
-    let set = create(lab, &[]);
-    let copy = |file: &str| format!("/home/ops/sets/{set}/{file}");
-    let modes = format!(
-        "stat -c '%U %a' /home/ops/sets/{set} {}",
-        copy("node1.tar.zst.age")
-    );
-    assert_eq!(lab.sh("node3", &modes), "ops 700\nops 600");
-    lab.succeed(&["backup", "drill"]).says(0, &["VERIFIED"]);
-    // Whatever happens to the controller, the proof is where the copies are.
-    fs::remove_dir_all(backups(lab).join(&set)).expect("removed");
-    let list = lab.succeed(&["backup", "list"]).stdout;
-    let line = list
-        .lines()
-        .find(|line| line.starts_with(&set))
-        .expect("listed");
-    assert!(
-        line.contains("VERIFIED") && line.contains(&format!("{BOX}, {disk}")),
-        "{line}"
-    );
-
-    // One copy is damaged: the other one is taken.
-    lab.sh(
-        "node3",
-        &format!(
-            "cp {} {}",
-            copy("node2.tar.zst.age"),
-            copy("node1.tar.zst.age")
-        ),
-    );
-    lab.sh("node3", "rm /etc/kubernetes/ssl/sa.key");
-    lab.succeed(&["restore", "certs", "node3", "--set", &set, "--yes"])
-        .says(0, &["1 file changed", &set]);
-    lab.kopsrun(&["backup", "verify", &set]).says(
-        2,
-        &[
-            &format!("{set}: intact"),
-            &format!("in {BOX}: DAMAGED"),
-            "files were swapped",
-            &format!("in {disk}: intact"),
-        ],
-    );
-    lab.succeed(&["backup", "copy", &set])
-        .says(0, &["copied again", "already"]);
-
-    // A store that fails is told, and costs no other copy.
-    lab.sh("node3", "mv /home/ops/sets /home/ops/away");
-    let failed = lab.kopsrun(&["backup", "create"]);
-    failed.says(
-        2,
-        &[
-            "30 keys",
-            &format!("NOT COPIED: {BOX}"),
-            "create it first",
-            &format!("copied to {disk}"),
-            "kopsrun backup copy cluster-",
-        ],
-    );
-    lab.sh("node3", "mv /home/ops/away /home/ops/sets");
-    let new = sets(lab).pop().expect("a set");
-    lab.succeed(&["backup", "copy", &new])
-        .says(0, &["copied to", "already"]);
-
-    // Each place lets go by itself; the one proven set stays in all.
-    let rule = [
-        "backup",
-        "prune",
-        "--keep-last",
-        "1",
-        "--keep-verified",
-        "1",
-    ];
-    lab.succeed(&rule);
-    lab.succeed(&["backup", "drill", &new])
-        .says(0, &["VERIFIED"]);
-    lab.succeed(&rule).says(
-        0,
-        &[
-            &format!("removed {set} from {BOX}"),
-            &format!("removed {set} from {disk}"),
-        ],
-    );
-    assert_eq!(lab.sh("node3", "ls -A /home/ops/sets"), new);
-
-    // A job in a container has a new home directory each time.
-    fs::remove_dir_all(lab.state().join("backup-key")).expect("removed");
-    lab.kopsrun(&["backup", "create"])
-        .says(2, &["the store has sets of another key", "--recipient"]);
 }
