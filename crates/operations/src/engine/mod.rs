@@ -4,6 +4,7 @@
 //! was half-way is run again. The record is for people, and for undoing what a process before this one did.
 
 pub mod cluster_site;
+pub(crate) mod fan_out;
 pub mod first_answers;
 pub mod groups;
 pub mod hooks;

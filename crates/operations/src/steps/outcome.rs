@@ -1,6 +1,7 @@
 //! What the driver asks of the cluster itself, whatever the steps have said: before the first change, and after the last.
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
 use crate::engine::first_answers::collect_answers;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
@@ -11,7 +12,6 @@ use crate::facts::node::{self, own_machine};
 use crate::facts::workloads::WorkloadSet;
 use crate::steps::drain::DOWNTIME_HINT;
 use futures::future::join_all;
-use futures::stream::{self, StreamExt, TryStreamExt};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::host_access::HostAccess;
@@ -35,7 +35,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The operation has connected to the hosts that it needs, so one that takes longer is down.
 const CONNECT: Duration = Duration::from_millis(500);
 const OPEN: Duration = Duration::from_secs(20);
-const AT_ONCE: usize = 64;
 /// For the plan of a run that begins while Kubernetes is down.
 pub(crate) const NOT_WATCHED: &str =
     "no API server is ready, so nodes and workloads are not checked";
@@ -179,7 +178,7 @@ impl<'a> ClusterWatch<'a> {
                 own_machine::refuse_other_node(own, nodes, &remote).await
             }
         });
-        stream::iter(each).buffered(AT_ONCE).try_collect().await
+        try_join_hosts(each.collect()).await.map(drop)
     }
 
     /// Writes the workloads down, for the steps and for later tries of `command`.

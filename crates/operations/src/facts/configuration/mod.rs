@@ -17,13 +17,13 @@ pub(crate) mod update;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
 use crate::facts::encryption;
 use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::facts::settings::{self, SettingDifference, items, to_text};
 use crate::facts::spec::ClusterSpec;
 use changes::SettingChange;
 use documents::{AppliedSettings, DocumentKind, SettingDocuments, merge_settings};
-use futures::future::try_join_all;
 use indexmap::IndexMap;
 use installed::InstalledSettings;
 use kopsrun_cluster::kube::KubeClient;
@@ -202,7 +202,7 @@ impl SettingsDrift {
                 .validate(site, first, &[&drift.desired.kubelet, &drift.desired.proxy])
                 .await?;
         }
-        let nodes = try_join_all(Vec::from_iter(
+        let nodes = try_join_hosts(Vec::from_iter(
             hosts.iter().map(|host| NodeSettings::read(&all, host)),
         ))
         .await?;
@@ -287,7 +287,10 @@ impl SettingsDrift {
         let each = hosts
             .iter()
             .map(|host| foreign::compare_host(site, declared, host));
-        for (host, texts) in hosts.iter().zip(try_join_all(Vec::from_iter(each)).await?) {
+        for (host, texts) in hosts
+            .iter()
+            .zip(try_join_hosts(Vec::from_iter(each)).await?)
+        {
             self.reported
                 .extend(texts.into_iter().map(|text| (host.clone(), text)));
         }

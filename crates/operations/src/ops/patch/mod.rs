@@ -8,6 +8,7 @@ mod report;
 mod system_change;
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
 use crate::engine::groups;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
@@ -20,7 +21,6 @@ use crate::steps::members;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
 use crate::steps::{maintenance_cordon, readiness};
 use crate::wording::{count_of, list_some};
-use futures::future::join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
@@ -206,7 +206,7 @@ async fn read_hosts(
             .map_err(leave_out)?;
         Ok::<_, StepFailure>((host.clone(), (packages, state)))
     });
-    let hosts: BTreeMap<_, _> = join_all(read).await.into_iter().collect::<Result<_, _>>()?;
+    let hosts = BTreeMap::from_iter(try_join_hosts(read.collect()).await?);
     if hosts.is_empty() {
         return Err(StepFailure::new(
             "none of the selected hosts belongs to the cluster",
@@ -297,10 +297,7 @@ async fn order_waves(
             let remote = &change.hosts[&target.host].0.remote;
             machine::check_start_at_boot(&target.host, &machine::read_machine(remote).await?)
         });
-        join_all(each)
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+        try_join_hosts(each.collect()).await?;
     }
     notes.extend(left_out(change));
     let drained: Vec<_> = targets.iter().filter(|target| target.is_node).collect();

@@ -5,11 +5,11 @@ use super::packages::{HostPackages, SystemState};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use crate::engine::StepFailure;
+use crate::engine::fan_out::join_hosts;
 use crate::engine::groups::FEW_WORKERS;
 use crate::facts::etcd::status;
 use crate::steps::members;
 use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
-use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::common_cause::shorten_list;
@@ -128,13 +128,13 @@ impl SystemChange {
         run: &RecordedRun,
         findings: &[ScannerFinding],
     ) -> Result<(), StepFailure> {
-        let read = join_all(self.hosts.values().map(async |(packages, _)| {
+        let read = Vec::from_iter(self.hosts.values().map(async |(packages, _)| {
             Ok::<_, StepFailure>((
                 packages.state("updates").await?,
                 advisory::check(packages, findings).await?,
             ))
-        }))
-        .await;
+        }));
+        let read = join_hosts(read).await;
         let mut report = self.report();
         let mut problems = Vec::new();
         for (host, read) in self.hosts.keys().zip(read) {
@@ -222,7 +222,7 @@ impl NodeChange for SystemChange {
             .values()
             .map(|(packages, state)| packages.download(&rollout.cx, &state.updates))
             .collect();
-        Box::pin(async { join_all(each).await.into_iter().collect() })
+        Box::pin(async { join_hosts(each).await.into_iter().collect() })
     }
 
     fn is_applied<'a>(

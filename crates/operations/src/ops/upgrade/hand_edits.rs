@@ -3,13 +3,13 @@
 use super::kubernetes_change::UpgradeTarget;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::documents::SettingDocuments;
 use crate::facts::configuration::installed::InstalledSettings;
 use crate::facts::configuration::{advise_keeping, group_by_text};
 use crate::facts::encryption;
 use crate::steps::provisioner::NodeProvisioner;
-use futures::future::try_join_all;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind;
 use serde_json::Value as Json;
@@ -90,7 +90,7 @@ pub(super) async fn check(
         return Ok(KubeadmOutlook::default());
     }
     let documents = &SettingDocuments::read(kube).await?;
-    let found = try_join_all(Vec::from_iter(
+    let found = try_join_hosts(Vec::from_iter(
         targets
             .iter()
             .map(|target| read_node(site, documents, target)),

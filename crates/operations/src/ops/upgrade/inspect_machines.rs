@@ -3,12 +3,12 @@
 use super::kubernetes_change::UpgradeTarget;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
 use crate::engine::groups;
 use crate::facts::machine::{check_node_layout, read_machine};
 use crate::facts::{node, settings};
 use crate::steps::machine_rules::{self, KubeletMachine, READ_CGROUPS};
 use crate::steps::provisioner::NodeProvisioner;
-use futures::future::try_join_all;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
@@ -98,7 +98,7 @@ pub(super) async fn check(
         })
     });
     let goal = route.last().copied().unwrap_or_default();
-    let mut notes = machine_rules::apply(&try_join_all(read).await?, goal)?;
+    let mut notes = machine_rules::apply(&try_join_hosts(read.collect()).await?, goal)?;
     // A ConfigMap that can't be read is no reason to refuse an upgrade.
     let proxy = settings::read_config_map(kube, settings::PROXY_CONFIGURATION).await;
     notes.extend(

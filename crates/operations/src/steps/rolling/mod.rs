@@ -9,6 +9,7 @@ mod survey_pods;
 pub(crate) use survey_pods::{AT_ONCE, survey_pods};
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
@@ -17,7 +18,7 @@ use crate::steps::probe_pod::PodProbe;
 use crate::steps::reconfigure::Reconfigure;
 use crate::steps::{drain, maintenance_cordon, readiness};
 use crate::wording::format_duration;
-use futures::future::{LocalBoxFuture, try_join_all};
+use futures::future::LocalBoxFuture;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_health::window::WeeklyHours;
@@ -194,7 +195,7 @@ impl RollingContext {
         let each = hosts.into_iter().map(async |host| {
             package_manager::wait_until_free(&self.cx.site.host(host).await?, self.cx.wait()).await
         });
-        try_join_all(Vec::from_iter(each)).await.map(drop)
+        try_join_hosts(Vec::from_iter(each)).await.map(drop)
     }
 
     fn probe<'a>(&'a self, wait: WaitControl<'a>) -> PodProbe<'a> {

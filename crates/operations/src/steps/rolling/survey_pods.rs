@@ -52,6 +52,7 @@ pub(crate) async fn survey_pods(
             whole.evict.extend(survey.evict.into_iter().filter(is_kept));
         }
     }
+    cx.progress(String::new());
     drain::refuse_losses(&losses)?;
     // A node that an earlier run has left out of service comes first, and may be what repairs the cluster.
     if !nodes.iter().any(crate::steps::maintenance_cordon::is_held) {
