@@ -65,8 +65,8 @@ impl ChainSearch<'_> {
     }
 }
 
-/// RFC 5280, 6.1.4. A root of version 1 has no extension that could call it a CA.
-fn may_sign(ca: &IssuedCertificate, is_trusted: bool, cas_below: usize) -> bool {
+/// Whether the CA may sign with so many CAs below it (RFC 5280, 6.1.4). A root of version 1 has no extension that could call it a CA.
+pub fn may_sign(ca: &IssuedCertificate, is_trusted: bool, cas_below: usize) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(&ca.der) else {
         return false;
     };

@@ -6,3 +6,4 @@ mod openssl_tests;
 pub(crate) mod pinned_tls;
 pub mod port_certificate;
 pub mod reissue;
+mod rekey;

@@ -1,7 +1,8 @@
-//! Probes a TLS port without verifying it, to read its certificate or an HTTP status. No secret is sent, and nothing is trusted.
+//! Probes a TLS port without verifying it, to read its certificate or an HTTP status. Nothing is trusted, so nothing that could be used again may be sent.
 
 use crate::host_access::HostAccess;
 use kopsrun_connection::HostTunnel;
+use kopsrun_safe_types::secret::Secret;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -12,7 +13,9 @@ use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject,
+};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -25,7 +28,7 @@ pub async fn server_certificate(
 ) -> Option<Vec<u8>> {
     let probe = Arc::new(CertificateProbe::new());
     // A server that wants a certificate of ours may end the handshake; it has shown its own by then.
-    drop(tls_handshake(host_access, address, port, &probe).await);
+    drop(tls_handshake(host_access, address, port, &probe, None).await);
     probe
         .seen
         .lock()
@@ -40,14 +43,40 @@ pub async fn status(
     port: u16,
     path: &str,
 ) -> Option<u16> {
-    let mut stream = tls_handshake(
+    status_for(
         host_access,
-        address,
-        port,
-        &Arc::new(CertificateProbe::new()),
+        (address, port),
+        path,
+        &ProbeIdentity::default(),
     )
-    .await?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    .await
+}
+
+/// Who a probe says that it is.
+#[derive(Default)]
+pub struct ProbeIdentity {
+    /// PEM text with a client certificate, its chain and its key. TLS doesn't reveal the key.
+    pub certificate: Option<Secret<String>>,
+    /// HTTP header lines, each with its CRLF.
+    pub headers: String,
+}
+
+/// Like [`status`]. A server that rejects the certificate in the handshake gives None.
+pub async fn status_for(
+    host_access: &dyn HostAccess,
+    (address, port): (&str, u16),
+    path: &str,
+    identity: &ProbeIdentity,
+) -> Option<u16> {
+    let probe = Arc::new(CertificateProbe::new());
+    let certificate = identity
+        .certificate
+        .as_ref()
+        .map(|pem| pem.expose().as_bytes());
+    let mut stream = tls_handshake(host_access, address, port, &probe, certificate).await?;
+    let headers = &identity.headers;
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{headers}Connection: close\r\n\r\n");
     let answer = timeout(HANDSHAKE, async {
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut line = Vec::new();
@@ -72,6 +101,7 @@ async fn tls_handshake(
     address: &str,
     port: u16,
     probe: &Arc<CertificateProbe>,
+    certificate: Option<&[u8]>,
 ) -> Option<TlsStream<HostTunnel>> {
     let stream = timeout(HANDSHAKE, host_access.connect_port(address, port))
         .await
@@ -81,8 +111,16 @@ async fn tls_handshake(
         .with_safe_default_protocol_versions()
         .ok()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::clone(probe) as Arc<dyn ServerCertVerifier>)
-        .with_no_client_auth();
+        .with_custom_certificate_verifier(Arc::clone(probe) as Arc<dyn ServerCertVerifier>);
+    let config = match certificate {
+        Some(pem) => {
+            let chain = CertificateDer::pem_slice_iter(pem).flatten().collect();
+            config
+                .with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(pem).ok()?)
+                .ok()?
+        }
+        None => config.with_no_client_auth(),
+    };
     let name = ServerName::try_from("localhost").ok()?;
     let connector = TlsConnector::from(Arc::new(config));
     timeout(HANDSHAKE, connector.connect(name, stream))

@@ -20,11 +20,13 @@ use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::{Time, Validity};
 use x509_parser::asn1_rs::{self, Class, ToDer};
 use x509_parser::pem::Pem;
-use x509_parser::prelude::{FromDer, X509Certificate, X509Extension, X509Name, X509Version};
+use x509_parser::prelude::{
+    FromDer, SubjectPublicKeyInfo, X509Certificate, X509Extension, X509Name, X509Version,
+};
 
 /// The tag numbers of a certificate's optional fields (RFC 5280, 4.1).
 const VERSION: TagNumber = TagNumber(0);
-const EXTENSIONS: TagNumber = TagNumber(3);
+pub(super) const EXTENSIONS: TagNumber = TagNumber(3);
 /// The tag numbers of alternative names (RFC 5280, 4.2.1.6).
 const DNS_NAME: u32 = 2;
 const IP_ADDRESS: u32 = 7;
@@ -139,13 +141,14 @@ impl IssuedCertificate {
     }
 
     /// Builds the part that is signed. `last_fields` gives the encoded subject and all fields after it.
-    fn reissue(
+    pub(super) fn reissue(
         &self,
         authority: &Self,
         [not_before, not_after]: [Timestamp; 2],
         last_fields: impl FnOnce(&X509Certificate<'_>) -> der::Result<Vec<u8>>,
     ) -> Result<UnsignedCertificate, String> {
-        let algorithm = authority.signature_algorithm()?;
+        let issuer = authority.parse()?;
+        let algorithm = choose_algorithm(issuer.public_key().raw, &authority.subject)?;
         let old = self.parse()?;
         let encode = || {
             let mut serial = [0; 16];
@@ -161,7 +164,7 @@ impl IssuedCertificate {
                 version.to_der()?,
                 SerialNumber::<Rfc5280>::new(&serial)?.to_der()?,
                 algorithm.to_der()?,
-                old.issuer().as_raw().to_vec(),
+                issuer.subject().as_raw().to_vec(),
                 Validity::<Rfc5280>::new(x509_time(not_before)?, x509_time(not_after)?).to_der()?,
                 last_fields(&old)?,
             ];
@@ -176,24 +179,7 @@ impl IssuedCertificate {
         Ok(UnsignedCertificate { to_sign, algorithm })
     }
 
-    /// Returns the algorithm of the signatures that `openssl dgst -sha256 -sign` makes with this CA's key.
-    fn signature_algorithm(&self) -> Result<AlgorithmIdentifier, String> {
-        let parsed = self.parse()?;
-        let key_type = &parsed.public_key().algorithm.algorithm;
-        let (oid, parameters) = if key_type.as_bytes() == rfc5912::RSA_ENCRYPTION.as_bytes() {
-            (rfc5912::SHA_256_WITH_RSA_ENCRYPTION, Some(der::Any::null()))
-        } else if key_type.as_bytes() == rfc5912::ID_EC_PUBLIC_KEY.as_bytes() {
-            (rfc5912::ECDSA_WITH_SHA_256, None)
-        } else {
-            return Err(format!(
-                "the CA '{}' has a key of type {key_type}; only RSA and ECDSA are supported",
-                self.subject
-            ));
-        };
-        Ok(AlgorithmIdentifier { oid, parameters })
-    }
-
-    fn parse(&self) -> Result<X509Certificate<'_>, String> {
+    pub(super) fn parse(&self) -> Result<X509Certificate<'_>, String> {
         X509Certificate::from_der(&self.der)
             .map(|(_, parsed)| parsed)
             .map_err(|_| format!("the certificate of '{}' can't be read", self.subject))
@@ -204,7 +190,25 @@ impl IssuedCertificate {
     }
 }
 
-pub(crate) fn encode_pem(label: &str, der: &[u8]) -> String {
+/// Returns the algorithm of the signatures that `openssl dgst -sha256 -sign` makes with the private part of `key`.
+pub(super) fn choose_algorithm(key: &[u8], subject: &str) -> Result<AlgorithmIdentifier, String> {
+    let (_, key) = SubjectPublicKeyInfo::from_der(key)
+        .map_err(|_| format!("the key of '{subject}' can't be read"))?;
+    let key_type = &key.algorithm.algorithm;
+    let (oid, parameters) = if key_type.as_bytes() == rfc5912::RSA_ENCRYPTION.as_bytes() {
+        (rfc5912::SHA_256_WITH_RSA_ENCRYPTION, Some(der::Any::null()))
+    } else if key_type.as_bytes() == rfc5912::ID_EC_PUBLIC_KEY.as_bytes() {
+        (rfc5912::ECDSA_WITH_SHA_256, None)
+    } else {
+        return Err(format!(
+            "the CA '{subject}' has a key of type {key_type}; only RSA and ECDSA are supported"
+        ));
+    };
+    Ok(AlgorithmIdentifier { oid, parameters })
+}
+
+/// One block of PEM text, such as that with the label `CERTIFICATE`.
+pub fn encode_pem(label: &str, der: &[u8]) -> String {
     let text = base64::engine::general_purpose::STANDARD.encode(der);
     let lines: Vec<&str> = text
         .as_bytes()
@@ -221,7 +225,7 @@ pub(crate) fn encode_pem(label: &str, der: &[u8]) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsignedCertificate {
     pub to_sign: Vec<u8>,
-    algorithm: AlgorithmIdentifier,
+    pub(super) algorithm: AlgorithmIdentifier,
 }
 
 impl UnsignedCertificate {
@@ -231,13 +235,17 @@ impl UnsignedCertificate {
         signature: &[u8],
         authority: &IssuedCertificate,
     ) -> Option<IssuedCertificate> {
+        IssuedCertificate::der(&self.add_signature(signature)?)
+            .filter(|new| new.signed_by(authority))
+    }
+
+    pub(super) fn add_signature(&self, signature: &[u8]) -> Option<Vec<u8>> {
         let fields = [
             self.to_sign.clone(),
             self.algorithm.to_der().ok()?,
             BitStringRef::from_bytes(signature).ok()?.to_der().ok()?,
         ];
-        let der = join_elements(Tag::Sequence, &fields).ok()?;
-        IssuedCertificate::der(&der).filter(|new| new.signed_by(authority))
+        join_elements(Tag::Sequence, &fields).ok()
     }
 }
 
@@ -303,7 +311,7 @@ fn rename_extensions(
 }
 
 /// `x509_cert::ext::Extension` has no room for all object identifiers, such as those made of a UUID.
-fn encode_extension(oid: &[u8], critical: bool, value: &[u8]) -> der::Result<Vec<u8>> {
+pub(super) fn encode_extension(oid: &[u8], critical: bool, value: &[u8]) -> der::Result<Vec<u8>> {
     let fields = [
         AnyRef::new(Tag::ObjectIdentifier, oid)?.to_der()?,
         critical.then_some(true).to_der()?,
@@ -363,7 +371,7 @@ fn copy_element(element: &asn1_rs::Any<'_>) -> der::Result<Vec<u8>> {
     element.to_der_vec().map_err(|_| ErrorKind::Failed.into())
 }
 
-fn join_elements(tag: Tag, elements: &[Vec<u8>]) -> der::Result<Vec<u8>> {
+pub(super) fn join_elements(tag: Tag, elements: &[Vec<u8>]) -> der::Result<Vec<u8>> {
     AnyRef::new(tag, &elements.concat())?.to_der()
 }
 

@@ -7,6 +7,29 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::{IssuedCertificate, UnsignedCertificate};
 use kopsrun_cluster::quote;
 
+/// The signature of the SHA-256 of `bytes`, by the private key at `key` on `remote`. Empty: that key can't sign.
+pub(crate) async fn sign_bytes(
+    remote: &RemoteHost,
+    key: &str,
+    bytes: &[u8],
+) -> Result<Vec<u8>, StepFailure> {
+    let host = &remote.name;
+    let script = format!(
+        "command -v openssl >/dev/null || {{ echo 'no openssl'; exit 0; }}\n\
+         echo {} | openssl base64 -d -A | openssl dgst -sha256 -sign {} -passin pass: | openssl base64 -A\nexit 0",
+        quote(&STANDARD.encode(bytes)),
+        quote(key)
+    );
+    let answer = remote.script(&script).await?;
+    if answer.trim() == "no openssl" {
+        return Err(StepFailure::new(format!(
+            "{host} has the private key {key}, but no openssl to sign with"
+        ))
+        .hint("install openssl on that host"));
+    }
+    Ok(STANDARD.decode(answer.trim()).unwrap_or_default())
+}
+
 /// The certificate, signed on `remote` with the key of `authority` that lies there at `key`.
 pub(crate) async fn sign(
     remote: &RemoteHost,
@@ -14,22 +37,10 @@ pub(crate) async fn sign(
     renewal: &UnsignedCertificate,
     authority: &IssuedCertificate,
 ) -> Result<IssuedCertificate, StepFailure> {
-    let host = &remote.name;
-    let script = format!(
-        "command -v openssl >/dev/null || {{ echo 'no openssl'; exit 0; }}\n\
-         echo {} | openssl base64 -d -A | openssl dgst -sha256 -sign {} -passin pass: | openssl base64 -A\nexit 0",
-        quote(&STANDARD.encode(&renewal.to_sign)),
-        quote(key)
+    let (host, signature) = (
+        &remote.name,
+        sign_bytes(remote, key, &renewal.to_sign).await?,
     );
-    let answer = remote.script(&script).await?;
-    if answer.trim() == "no openssl" {
-        return Err(StepFailure::new(format!(
-            "{host} has the private key of the CA '{}', but no openssl to sign with",
-            authority.subject
-        ))
-        .hint("install openssl on that host"));
-    }
-    let signature = STANDARD.decode(answer.trim()).unwrap_or_default();
     renewal.finish(&signature, authority).ok_or_else(|| {
         StepFailure::new(format!(
             "{key} on {host} can't sign for the CA '{}': the key is encrypted or belongs to another CA",
