@@ -19,6 +19,9 @@ pub struct ClusterFingerprint {
     /// The UID of the namespace kube-system, which is the usual identifier of a Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kube_system_uid: Option<String>,
+    /// The keys of all CAs that rotations have replaced or brought, as in `authorities`. Only hosts know them, not backup sets.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ca_history: BTreeSet<String>,
 }
 
 /// Whether two fingerprints are of one cluster.
@@ -39,14 +42,37 @@ pub const AUTHORITIES: &[&str] = &[
     concat!(KUBEADM_PKI, "/ca.crt"),
 ];
 
+/// The file beside a CA in which `certs rotate` notes the keys that this CA had, one on each line.
+pub fn history_path(authority: &str) -> String {
+    format!("{authority}.history")
+}
+
+/// The keys in a file of [`history_path`].
+pub fn parse_history(content: &[u8]) -> BTreeSet<String> {
+    let is_key =
+        |line: &&str| line.len() == 64 && line.bytes().all(|byte| byte.is_ascii_hexdigit());
+    String::from_utf8_lossy(content)
+        .lines()
+        .filter(is_key)
+        .map(str::to_owned)
+        .collect()
+}
+
 impl ClusterFingerprint {
+    /// They are the same key, or a rotation has led from one to the other.
+    fn is_same_ca(&self, other: &Self, [one, another]: [&String; 2]) -> bool {
+        let has_both =
+            |print: &Self| print.ca_history.contains(one) && print.ca_history.contains(another);
+        one == another || has_both(self) || has_both(other)
+    }
+
     /// Returns true if the fingerprints have different CAs at the same path.
     pub fn has_other_ca(&self, other: &Self) -> bool {
         self.authorities.iter().any(|(path, key)| {
             other
                 .authorities
                 .get(path)
-                .is_some_and(|theirs| theirs != key)
+                .is_some_and(|theirs| !self.is_same_ca(other, [theirs, key]))
         })
     }
 
@@ -63,7 +89,7 @@ impl ClusterFingerprint {
         }
         for (path, ours) in &self.authorities {
             if let Some(theirs) = meant.authorities.get(path)
-                && ours != theirs
+                && !self.is_same_ca(meant, [ours, theirs])
             {
                 return FingerprintMatch::Other(format!(
                     "its CA {path} has the key {}, but this cluster has {}",
@@ -135,6 +161,21 @@ mod tests {
                 .into_iter()
                 .collect(),
             kube_system_uid: uid.map(str::to_owned),
+            ca_history: BTreeSet::new(),
+        }
+    }
+
+    #[test]
+    fn set_from_before_a_rotation_is_of_the_same_cluster() {
+        let mut now = print("1", Some("new"), Some("uid"));
+        now.ca_history = ["old", "new"].map(str::to_owned).into();
+        for (key, is_same) in [("old", true), ("other", false)] {
+            let set = print("1", Some(key), Some("uid"));
+            assert_eq!(
+                set.compare(&now, &BTreeSet::new()) == FingerprintMatch::Same,
+                is_same
+            );
+            assert_eq!(now.has_other_ca(&set), !is_same);
         }
     }
 

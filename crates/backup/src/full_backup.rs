@@ -167,6 +167,7 @@ pub async fn take(
             etcd_cluster_id: snapshot.cluster_id.clone(),
             authorities,
             kube_system_uid: what.kube_system_uid,
+            ..ClusterFingerprint::default()
         }),
         snapshot: Some(snapshot),
         stored: Vec::new(),

@@ -35,7 +35,7 @@ mod known_clusters;
 pub mod manifest;
 mod node_files;
 pub mod progress;
-mod public_key;
+pub mod public_key;
 mod read_file;
 mod restore;
 pub mod retention;

@@ -9,7 +9,7 @@ use ring::signature::{
 };
 
 /// Returns the public key's bits as a certificate has them, or `None` for an unsupported format or algorithm.
-pub(super) fn public_key(label: &str, der: &[u8]) -> Option<Vec<u8>> {
+pub fn public_key(label: &str, der: &[u8]) -> Option<Vec<u8>> {
     match label {
         "RSA PRIVATE KEY" => rsa(RsaKeyPair::from_der(der)),
         "EC PRIVATE KEY" => sec1(der),

@@ -8,7 +8,7 @@ use crate::engine::first_answers::collect_answers;
 use crate::engine::{groups, host_files};
 use kopsrun_backup::ClusterFingerprint;
 use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::fingerprint::AUTHORITIES;
+use kopsrun_backup::fingerprint::{AUTHORITIES, history_path, parse_history};
 use kopsrun_journal::{FileLock, LockError, LockHolder, RecordedRun, RunMeta};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ const STRAGGLERS: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RunIdentity {
-    /// Hashes of the CAs' public keys.
+    /// Hashes of the CAs' public keys, also of those before a rotation.
     authorities: BTreeSet<String>,
     /// A hash of machine id and CA for each host. Clones share machine ids, and a restored copy shares the CA, but neither both.
     pub(crate) machines: BTreeSet<String>,
@@ -64,19 +64,28 @@ impl RunIdentity {
 
     async fn read_from_host(site: ClusterSite, host: String) -> Option<Self> {
         let remote = site.host(&host).await.ok()?;
-        let files = host_files::files(&remote, &[AUTHORITIES, &[MACHINE_ID]].concat()).await;
-        let files = files.ok()?;
+        let histories = Vec::from_iter(AUTHORITIES.iter().map(|path| history_path(path)));
+        let mut paths = [AUTHORITIES, &[MACHINE_ID]].concat();
+        paths.extend(histories.iter().map(String::as_str));
+        let files = host_files::files(&remote, &paths).await.ok()?;
+        let histories = histories.iter().filter_map(|path| files.get(path));
+        let history = Vec::from_iter(histories.flat_map(|file| parse_history(file.bytes.expose())));
         let keys: Vec<String> = AUTHORITIES
             .iter()
             .filter_map(|path| CertificateInfo::read(files.get(*path)?.bytes.expose()))
             .map(|certificate| certificate.spki_sha256)
             .collect();
-        let machine = Sha256::new()
-            .chain_update(keys.first()?)
-            .chain_update(files.get(MACHINE_ID)?.bytes.expose());
+        let id = files.get(MACHINE_ID)?.bytes.expose();
+        let identify = |key: &String| {
+            hex::encode(&Sha256::new().chain_update(key).chain_update(id).finalize()[..16])
+        };
         Some(Self {
-            machines: [hex::encode(&machine.finalize()[..16])].into(),
-            authorities: keys.into_iter().collect(),
+            machines: history
+                .iter()
+                .chain([keys.first()?])
+                .map(identify)
+                .collect(),
+            authorities: keys.into_iter().chain(history).collect(),
         })
     }
 

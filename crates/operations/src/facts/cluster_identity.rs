@@ -36,8 +36,10 @@ pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerpr
     };
     for path in AUTHORITIES {
         for gate in etcd.gates() {
-            if let Some(key) = authority_key(gate.host_access.as_ref(), path).await {
-                print.authorities.insert((*path).to_owned(), key);
+            if add_authority(&mut print, gate.host_access.as_ref(), path)
+                .await
+                .is_some()
+            {
                 break;
             }
         }
@@ -45,10 +47,22 @@ pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerpr
     print
 }
 
-/// The hash of the public key of the CA at this path of a host.
-async fn authority_key(host: &dyn HostAccess, path: &str) -> Option<String> {
-    let content = host.read(path).await.ok()??;
-    Some(CertificateInfo::read(content.expose())?.spki_sha256)
+/// None: the host has no CA at this path.
+async fn add_authority(
+    print: &mut ClusterFingerprint,
+    host: &dyn HostAccess,
+    path: &str,
+) -> Option<()> {
+    let history = fingerprint::history_path(path);
+    let (content, history) = tokio::join!(host.read(path), host.read(&history));
+    let key = CertificateInfo::read(content.ok()??.expose())?.spki_sha256;
+    print.authorities.insert(path.to_owned(), key);
+    if let Ok(Some(history)) = history {
+        print
+            .ca_history
+            .extend(fingerprint::parse_history(history.expose()));
+    }
+    Some(())
 }
 
 /// Write down what the cluster is like now, for the day on which it can't be asked. A failure is reported, and stops nothing.
@@ -156,9 +170,7 @@ pub(crate) async fn on_disks(remotes: &[RemoteHost]) -> Vec<ClusterFingerprint> 
             print.etcd_cluster_id = format!("{:x}", identity.cluster);
         }
         for path in AUTHORITIES {
-            if let Some(key) = authority_key(remote, path).await {
-                print.authorities.insert((*path).to_owned(), key);
-            }
+            add_authority(&mut print, remote, path).await;
         }
         print
     };
