@@ -1,5 +1,5 @@
 ---
-# kopsrun does the following to certificates. It runs one tag of this file at a time, on one host. Private keys never leave their host.
+# kopsrun does the following to certificates. It runs one tag of this file at a time, on one host.
 #
 # For each certificate of a new node or etcd member:
 #   tag key          make a private key, beside its final place
@@ -10,6 +10,10 @@
 #   kopsrun          write the new certificates, restart what reads them as in restart.yml, and check etcd and the control plane
 # If they do not work:
 #   tag back         put the old files back
+# Each phase of `kopsrun certs rotate`, and a new API endpoint:
+#   tag new-keys     make private keys, in a directory of their own
+#   kopsrun          write the new files beside the old ones
+#   tag replace      put them all in place; kopsrun then restarts what reads them
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
 # To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/step-files.md).

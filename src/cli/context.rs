@@ -491,6 +491,12 @@ impl CommandContext {
             Err(_) => typed.to_owned(),
         }
     }
+
+    /// The same for a run record: it may be resumed in another directory.
+    pub(crate) fn absolute_path(&self, path: &Path) -> PathBuf {
+        let path = self.path(path);
+        std::path::absolute(&path).unwrap_or(path)
+    }
 }
 
 /// Columns of standard output, where it is a terminal that knows them.

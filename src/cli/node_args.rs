@@ -5,11 +5,11 @@ use crate::operations::engine::hooks::HookFiles;
 use crate::operations::steps::drain::DrainSettings;
 use crate::operations::steps::readiness;
 use clap::Args;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct SafetyArgs {
+pub(crate) struct BackupAgeArgs {
     /// Maximum age of the newest verified backup
     #[arg(help_heading = "Safety checks and hooks", long = "backup-age", value_name = "TIME", default_value = "24h", value_parser = duration)]
     backup_age: Duration,
@@ -20,6 +20,19 @@ pub(crate) struct SafetyArgs {
         conflicts_with = "backup_age"
     )]
     without_backup: bool,
+}
+
+impl BackupAgeArgs {
+    /// None: no backup is demanded.
+    pub(crate) fn age_limit(&self) -> Option<Duration> {
+        (!self.without_backup).then_some(self.backup_age)
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SafetyArgs {
+    #[command(flatten)]
+    backup: BackupAgeArgs,
     /// Ansible task file to run on each node before it is changed
     #[arg(
         help_heading = "Safety checks and hooks",
@@ -106,14 +119,11 @@ impl ReadyTimeoutArg {
 impl SafetyArgs {
     /// None: no backup is demanded.
     pub(crate) fn backup_age(&self) -> Option<Duration> {
-        (!self.without_backup).then_some(self.backup_age)
+        self.backup.age_limit()
     }
 
     pub(crate) fn hooks(&self, context: &CommandContext) -> HookFiles {
-        let file = |file: &PathBuf| {
-            let path: &Path = &context.path(file);
-            std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
-        };
+        let file = |file: &PathBuf| context.absolute_path(file);
         HookFiles {
             before: self.before.as_ref().map(file),
             after: self.after.as_ref().map(file),

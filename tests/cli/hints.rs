@@ -17,6 +17,7 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("ops/start_etcd", "recover"),
     ("ops/upgrade_etcd", "etcd upgrade"),
     ("ops/renew_certs", "certs renew"),
+    ("ops/rotate_certs", "certs rotate"),
     ("steps/join", "add-node"),
     ("ops/add_node.rs", "add-node"),
     ("ops/remove_node.rs", "remove-node"),

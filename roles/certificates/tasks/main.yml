@@ -38,3 +38,36 @@
     expand_argument_vars: false
   loop: "{{ certificate_files }}"
   tags: back
+
+- name: Make the private keys of a rotation
+  shell:
+    cmd: |
+      set -e
+      umask 077
+      set -- {{ certificate_new_keys | map('quote') | join(' ') }}
+      while [ $# -gt 0 ]; do
+        mkdir -p "${1%/*}"
+        [ -s "$1" ] || { openssl genpkey -algorithm "$2" -pkeyopt "$3" -out "$1.new"; sync "$1.new"; mv -fT "$1.new" "$1"; }
+        shift 3
+      done
+  tags: new-keys
+
+# A certificate and its key must not stay apart, so a lost connection doesn't end this.
+- name: Put all new files in place
+  shell:
+    cmd: |
+      set -e
+      trap '' HUP INT TERM PIPE
+      echo "$restarts" >"$restarts_file"
+      set -- {{ certificate_renames | map('quote') | join(' ') }}
+      while [ $# -gt 0 ]; do
+        if [ -n "$1" ]; then mv -fT -- "$1" "$2"; else rm -f -- "$2"; fi
+        case $2 in /usr/local/share/ca-certificates/*) store=update-ca-certificates ;; /etc/pki/ca-trust/*) store=update-ca-trust ;; esac
+        shift 2
+      done
+      sync {{ certificate_renames | select | map('dirname') | unique | map('quote') | join(' ') }}
+      if [ -n "$store" ] && command -v "$store"; then "$store"; fi
+  environment:
+    restarts: "{{ certificate_restarts }}"
+    restarts_file: "{{ certificate_restarts_file }}"
+  tags: replace

@@ -5,6 +5,8 @@ kube_version: ""
 kubernetes_first: false
 # The prefix of the package version, as the host's package manager lists it.
 kubernetes_package_version: "{{ kube_version | regex_replace('^v', '') }}"
+# kopsrun turns it off while pods need the cross-certificate of a CA rotation, which kubeadm would drop.
+kubernetes_renews_certificates: true
 # Preflight checks of `kubeadm upgrade` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
 # Where control-plane manifests are saved by version, for a rollback.

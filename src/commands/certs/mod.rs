@@ -4,12 +4,13 @@ mod check;
 mod diff;
 mod list;
 mod renew;
+mod rotate;
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// List, check, compare and renew certificates
+/// List, check, compare, renew and rotate certificates
 #[derive(Debug, Args)]
 pub(crate) struct CertsArgs {
     #[command(subcommand)]
@@ -22,6 +23,7 @@ enum CertsCommand {
     Check(check::CheckCertsArgs),
     Diff(diff::DiffCertsArgs),
     Renew(renew::RenewCertsArgs),
+    Rotate(rotate::RotateCertsArgs),
 }
 
 pub(super) fn run(args: &CertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -30,5 +32,6 @@ pub(super) fn run(args: &CertsArgs, context: &CommandContext) -> Result<u8, CliF
         CertsCommand::Check(args) => check::run(args, context),
         CertsCommand::Diff(args) => diff::run(args, context),
         CertsCommand::Renew(args) => renew::run(args, context),
+        CertsCommand::Rotate(args) => rotate::run(args, context),
     }
 }

@@ -6,6 +6,9 @@ use crate::cli::operation_args::OperationArgs;
 use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::engine::RunMode;
 use crate::operations::ops::renew_certs::{CertificateUse, RenewOptions};
+use crate::operations::ops::rotate_certs::{
+    KeyPurpose, RotateCertsOptions, RotationGoal, USUAL_DAYS,
+};
 use clap::{Args, ValueEnum};
 
 const EXAMPLES: &str = "\
@@ -13,6 +16,7 @@ Examples:
   kopsrun certs renew -i inventory.yml --plan
   kopsrun certs renew -i inventory.yml --only etcd --within 60
   kopsrun certs renew -i inventory.yml --days 365 --yes
+  kopsrun certs renew -i inventory.yml --ca
 
 A certificate is renewed if its CA key is on a host in the inventory. openssl
 on that host signs it, so the CA key never leaves the host. Subject, names,
@@ -38,6 +42,11 @@ enum RenewScope {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RenewCertsArgs {
+    /// Renew the CAs instead, with the same keys, for 3650 days or --days
+    ///
+    /// It also works after a CA has expired. etcd, the control plane and the kubelets restart.
+    #[arg(long, conflicts_with_all = ["within", "paths", "limit"])]
+    ca: bool,
     /// Renew only certificates signed by the etcd or the Kubernetes CAs
     #[arg(long, value_enum)]
     only: Option<RenewScope>,
@@ -62,6 +71,25 @@ pub(super) struct RenewCertsArgs {
 
 pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
+    let mode = RunMode {
+        plan_only: args.plan,
+        yes: args.yes,
+    };
+    if args.ca {
+        let options = RotateCertsOptions {
+            goal: RotationGoal::Extend,
+            only: match args.only {
+                Some(RenewScope::Etcd) => vec![KeyPurpose::Etcd],
+                Some(RenewScope::Kubernetes) => {
+                    vec![KeyPurpose::Kubernetes, KeyPurpose::FrontProxy]
+                }
+                None => Vec::new(),
+            },
+            days: args.days.unwrap_or(USUAL_DAYS),
+            ..RotateCertsOptions::default()
+        };
+        return args.operation.execute(options, mode, &site, context);
+    }
     let limit = args.operation.hosts.limit.as_deref();
     let chosen = site
         .inventory
@@ -76,10 +104,6 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
         within: args.within,
         days: args.days,
         is_best_effort: false,
-    };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
     };
     args.operation.execute(options, mode, &site, context)
 }

@@ -12,12 +12,13 @@ pub enum QuirkOperation {
     Backup,
     Drill,
     Renew,
+    Rotate,
     ReplaceInPlace,
     Restore,
 }
 
 /// The new machine comes before any backup, so its certificates must be issued. It then has to stand all that follows.
-pub const OPERATIONS: [QuirkOperation; 9] = [
+pub const OPERATIONS: [QuirkOperation; 10] = [
     QuirkOperation::Status,
     QuirkOperation::Doctor,
     QuirkOperation::ReplaceMachine,
@@ -27,6 +28,7 @@ pub const OPERATIONS: [QuirkOperation; 9] = [
     QuirkOperation::Renew,
     QuirkOperation::ReplaceInPlace,
     QuirkOperation::Restore,
+    QuirkOperation::Rotate,
 ];
 
 impl QuirkOperation {
@@ -39,6 +41,7 @@ impl QuirkOperation {
             Self::Backup => "backup",
             Self::Drill => "drill",
             Self::Renew => "renew",
+            Self::Rotate => "rotate",
             Self::ReplaceInPlace => "discard",
             Self::Restore => "restore",
         }
@@ -63,6 +66,7 @@ pub fn run_cell(cluster: &mut QuirkyCluster<'_>, operation: QuirkOperation) -> C
         QuirkOperation::Backup => create_backup(cluster),
         QuirkOperation::Drill => drill_backup(cluster),
         QuirkOperation::Renew => renew_certificates(cluster),
+        QuirkOperation::Rotate => rotate_authority(cluster),
         QuirkOperation::Restore => restore_etcd(cluster),
     }
 }
@@ -233,6 +237,24 @@ fn renew_certificates(cluster: &QuirkyCluster<'_>) -> CellResult {
         })?;
     }
     Ok(())
+}
+
+fn rotate_authority(cluster: &QuirkyCluster<'_>) -> CellResult {
+    let run = |last| {
+        run_operation(
+            cluster,
+            QuirkOperation::Rotate,
+            &["certs", "rotate", "--yes", last],
+        )
+    };
+    if run("--without-backup")?.is_none() {
+        return Ok(());
+    }
+    let text = run("--commit")?.map(|ran| ran.text()).unwrap_or_default();
+    require(
+        text.contains("keys are rejected") && !text.contains("NOT CHECKED"),
+        || text,
+    )
 }
 
 /// The members keep their newer data, which must not come back.

@@ -35,6 +35,7 @@ fn describe(operation: QuirkOperation) -> &'static str {
         QuirkOperation::Upgrade => "`etcd upgrade` from 3.4 to 3.5",
         QuirkOperation::Backup => "`backup create`",
         QuirkOperation::Drill => "`backup drill`",
+        QuirkOperation::Rotate => "`certs rotate`, then with `--commit`",
         QuirkOperation::Renew => "`certs renew --only etcd`",
         QuirkOperation::ReplaceInPlace => "`replace-node --discard-data` on the same machine",
         QuirkOperation::Restore => "`restore etcd`",

@@ -106,7 +106,7 @@ rows! {
         on_first_only: true,
         holds: "[ $number = 1 ] || ! grep -i force.new.cluster=true /etc/etcd.env",
         finding: Some("force-new-cluster"),
-        refused: &[(Upgrade, "force-new-cluster"), (Restore, "force-new-cluster")],
+        refused: &[(Upgrade, "force-new-cluster"), (Restore, "force-new-cluster"), (Rotate, "force-new-cluster")],
     }
 
     static_pod { quirks: &["static-pod"] }
@@ -117,17 +117,17 @@ rows! {
         quirks: &["static-pod", "manifest-copy"],
         finding: Some("etcd.yaml.bak"),
         // The kubelet would keep the pod of the copy running.
-        refused: &[(Upgrade, "etcd.yaml.bak"), (ReplaceInPlace, "etcd.yaml.bak"), (Restore, "etcd.yaml.bak")],
+        refused: &[(Upgrade, "etcd.yaml.bak"), (ReplaceInPlace, "etcd.yaml.bak"), (Restore, "etcd.yaml.bak"), (Rotate, "etcd.yaml.bak")],
     }
     manifest_name {
         quirks: &["static-pod", "manifest-name"],
         finding: Some("etcd.manifest"),
-        refused: &[(ReplaceMachine, "etcd.manifest"), (Upgrade, "etcd.manifest"), (ReplaceInPlace, "etcd.manifest"), (Restore, "etcd.manifest")],
+        refused: &[(ReplaceMachine, "etcd.manifest"), (Upgrade, "etcd.manifest"), (ReplaceInPlace, "etcd.manifest"), (Restore, "etcd.manifest"), (Rotate, "etcd.manifest")],
     }
     pod_path {
         quirks: &["static-pod", "pod-path"],
         finding: Some("staticpodpath"),
-        refused: &[(ReplaceMachine, "staticpodpath"), (Upgrade, "staticpodpath"), (ReplaceInPlace, "staticpodpath"), (Restore, "staticpodpath")],
+        refused: &[(ReplaceMachine, "staticpodpath"), (Upgrade, "staticpodpath"), (ReplaceInPlace, "staticpodpath"), (Restore, "staticpodpath"), (Rotate, "staticpodpath")],
     }
 
     url_names { quirks: &["url-names"] }
@@ -136,7 +136,7 @@ rows! {
     listen_anywhere { quirks: &["listen-anywhere"], holds: "ss -Hltn | grep -Eq '(\\*|0.0.0.0):2379 '" }
     access_ip { quirks: &["access-ip"] }
 
-    no_tls { quirks: &["no-tls"] }
+    no_tls { quirks: &["no-tls"], refused: &[(Rotate, "tls")] }
     peer_auto_tls { quirks: &["peer-auto-tls"], holds: "[ -d $data/fixtures ]" }
     peer_ca {
         quirks: &["peer-ca"],
@@ -144,12 +144,12 @@ rows! {
         finding: Some("peer.crt"),
         loses_all_machines: true,
     }
-    intermediate_ca { quirks: &["intermediate-ca"], holds: "[ $(grep -c BEGIN /etc/ssl/etcd/ssl/ca.pem) = 2 ]" }
-    leaf_chain { quirks: &["leaf-chain"], holds: "[ $(grep -c BEGIN /etc/ssl/etcd/ssl/ca.pem) = 1 ]" }
+    intermediate_ca { quirks: &["intermediate-ca"], holds: "[ $(grep -c BEGIN /etc/ssl/etcd/ssl/ca.pem) = 2 ] || [ -e /etc/ssl/etcd/ssl/ca.pem.history ]" }
+    leaf_chain { quirks: &["leaf-chain"], holds: "[ $(grep -c BEGIN /etc/ssl/etcd/ssl/ca.pem) = 1 ] || [ -e /var/lib/kopsrun-rotation ]" }
     no_ca_key {
         quirks: &["no-ca-key"],
         finding: Some("member-node"),
-        refused: &[(ReplaceMachine, "key"), (Renew, "key")],
+        refused: &[(ReplaceMachine, "key"), (Renew, "key"), (Rotate, "key")],
     }
     auth { quirks: &["auth"] }
 

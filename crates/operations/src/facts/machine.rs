@@ -7,7 +7,7 @@ use kopsrun_backup::PATHS;
 use kopsrun_backup::{clean_path, paths_of_flag};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{
-    ComponentKind, ComponentState, LayoutObstacle, MachineModel, config, layout,
+    ComponentConfig, ComponentKind, ComponentState, LayoutObstacle, MachineModel, config, layout,
 };
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -78,6 +78,14 @@ pub(crate) fn refuse_obstacles(
     })
 }
 
+/// Where the host has the file that a component sees at `path`.
+pub(crate) fn locate_on_host(config: &ComponentConfig, path: &str) -> Option<String> {
+    clean_path(
+        "/",
+        &config.host_path(&clean_path(&config.directory, path)?)?,
+    )
+}
+
 /// The files that the flags of a control-plane component name outside the usual directories of certificates, as the host sees them.
 pub(crate) fn list_named_files(component: &ComponentState) -> BTreeSet<String> {
     if !ComponentKind::CONTROL_PLANE.contains(&component.kind) {
@@ -88,14 +96,8 @@ pub(crate) fn list_named_files(component: &ComponentState) -> BTreeSet<String> {
         .flags
         .iter()
         .flat_map(|(flag, value)| paths_of_flag(flag, value));
-    let on_host = |path| {
-        clean_path(
-            "/",
-            &config.host_path(&clean_path(&config.directory, path)?)?,
-        )
-    };
     named
-        .filter_map(on_host)
+        .filter_map(|path| locate_on_host(&config, path))
         .filter(|path| !is_in_usual_directory(path))
         .take(100)
         .collect()

@@ -2,6 +2,7 @@
 
 pub mod add_node;
 pub mod apply;
+pub mod change_endpoint;
 mod child_run;
 pub mod configure;
 pub(crate) mod driver;
@@ -14,6 +15,7 @@ pub mod renew_certs;
 pub mod replace_node;
 mod request;
 pub mod restore_etcd;
+pub mod rotate_certs;
 pub mod rotate_secrets;
 pub mod start_etcd;
 pub mod update_etcd_servers;
@@ -78,6 +80,7 @@ macro_rules! define_requests {
 define_requests! {
     AddNode(add_node::AddOptions),
     Apply(apply::ApplyOptions),
+    ChangeEndpoint(change_endpoint::EndpointOptions),
     ChangeMembers(members::MemberChange),
     Configure(configure::ConfigureOptions),
     Patch(patch::PatchOptions),
@@ -88,6 +91,7 @@ define_requests! {
     ReplaceNode(replace_node::ReplaceOptions),
     RescueEtcd(recover_etcd::RescueOptions),
     RestoreEtcd(restore_etcd::RestoreEtcdOptions),
+    RotateCerts(rotate_certs::RotateCertsOptions),
     RotateSecrets(rotate_secrets::RotateOptions),
     StartEtcd(start_etcd::ColdstartOptions),
     UpdateEtcdServers(update_etcd_servers::EtcdServersOptions),

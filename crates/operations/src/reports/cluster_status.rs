@@ -10,6 +10,7 @@ use crate::facts::certs::list_certs::SOON;
 use crate::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
+use crate::facts::certs::rotation;
 use crate::facts::etcd::status::{self, EtcdStatus};
 use crate::facts::node;
 use crate::facts::{cluster_identity, recent_backup};
@@ -125,9 +126,10 @@ pub async fn with_certificates(
 ) -> (ClusterOverview, CertificateListing) {
     let limits = ExpiryLimits::warn_within(SOON);
     let control_plane_hosts = servers(site);
-    let ((meant, etcd), hosts, kubernetes, mut listing, of_workers) = tokio::join!(
+    let ((meant, etcd), hosts, is_rotating, kubernetes, mut listing, of_workers) = tokio::join!(
         read_etcd(site),
         RunIdentity::read_from_hosts(site),
+        rotation::is_under_way(site),
         kubernetes(site),
         list_certs::list(site, &control_plane_hosts, &[], limits),
         list_worker_certificates(site, workers, limit, limits)
@@ -159,6 +161,13 @@ pub async fn with_certificates(
             line.node
         ));
         advice.push(renew_kubelet_hint(&line.node));
+    }
+    if is_rotating {
+        problems.push(format!(
+            "{}: old credentials may still work",
+            rotation::UNDER_WAY
+        ));
+        advice.push(rotation::FINISH_HINT.to_owned());
     }
     problems.dedup();
     problems.extend(etcd.iter().flat_map(ailing));

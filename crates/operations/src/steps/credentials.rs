@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const STEP_FILE: &str = "certificates.yml";
 /// Clocks of nodes may be apart: certificates are good from a little earlier.
-const SKEW: SignedDuration = SignedDuration::from_mins(5);
+pub(crate) const SKEW: SignedDuration = SignedDuration::from_mins(5);
 /// One that ends sooner is made anew at once.
 const LEAST: SignedDuration = SignedDuration::from_hours(24);
 

@@ -19,6 +19,7 @@ pub(crate) mod order;
 pub(crate) mod outcome;
 pub(crate) mod probe_pod;
 pub(crate) mod provisioner;
+pub(crate) mod publish_trust;
 pub mod readiness;
 pub(crate) mod reconfigure;
 pub mod remove;

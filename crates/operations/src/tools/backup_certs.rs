@@ -4,6 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::run_identity::lock_machines;
 use crate::facts::certs::etcd_files;
+use crate::facts::certs::rotation;
 use crate::facts::cluster_identity;
 use crate::wording::count_of;
 use futures::future::join_all;
@@ -271,6 +272,7 @@ async fn live_authorities(
         let Ok(remote) = site.host(other).await else {
             continue;
         };
+        rotation::refuse_outdated_archive(&remote, archive).await?;
         for path in &wanted {
             if let Ok(Some(content)) = remote.read(path).await
                 && let Some(info) = CertificateInfo::read(content.expose())

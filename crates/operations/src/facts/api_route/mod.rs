@@ -1,5 +1,6 @@
 //! How each node reaches an API server: read for plans and for `doctor`. `steps::route` changes it.
 
+pub(crate) mod declared_endpoint;
 pub mod endpoint_change;
 pub(crate) mod former_address;
 

@@ -50,7 +50,7 @@ pub(crate) struct EtcdFiles {
     pub(crate) files: BTreeMap<String, HostFile>,
     /// The named paths that are links, and the links behind them, each with its target.
     links: BTreeMap<String, String>,
-    named: BTreeSet<String>,
+    pub(super) named: BTreeSet<String>,
     configuration: Vec<String>,
     /// A sentence for each named file that is not among `files`.
     problems: Vec<String>,

@@ -1,8 +1,11 @@
 //! The certificates of nodes, and the files that etcd and the kubelet name.
 
+pub(crate) mod credential_file;
 pub(crate) mod etcd_files;
 pub(crate) mod etcd_member_certs;
+pub(crate) mod host_credentials;
 pub(crate) mod kubelet_files;
 pub mod list_certs;
+pub(crate) mod rotation;
 #[cfg(test)]
 pub(crate) mod test_pki;

@@ -5,7 +5,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::settings::{self, NAMED_LISTS, items, merge_over};
-use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use crate::facts::spec::ClusterSpec;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind;
 use serde::{Deserialize, Serialize};
@@ -154,12 +154,6 @@ impl SettingDocuments {
             if is_set(variable) && !ranges.any(|range| range == declared) {
                 *path.split('.').fold(&mut cluster, |at, key| &mut at[key]) = json!(declared);
             }
-        }
-        // kubeadm takes an endpoint without a port.
-        if let ApiEndpoint::External { host, .. } = &spec.endpoint
-            && live.cluster["controlPlaneEndpoint"] != **host
-        {
-            cluster["controlPlaneEndpoint"] = json!(spec.endpoint.host_and_port());
         }
         merge_over(&mut cluster, &spec.cluster_overrides);
         if !spec.extra_names.is_empty() {

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 const ADDRESSES: &str = "pods, Services and nodes keep the addresses that they have";
 const DOMAIN: &str = "running pods and all tokens have the old domain";
-const ENDPOINT: &str = "all kubeconfigs lead to the old endpoint";
+const ENDPOINT: &str = "`loadbalancer_apiserver` moves the endpoint, together with all kubeconfigs";
 
 /// The parts of the ClusterConfiguration that can change.
 const CHANGEABLE: [&str; 6] = [

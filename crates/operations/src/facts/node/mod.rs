@@ -20,6 +20,7 @@ use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_journal::EventSink;
 use kopsrun_runner::facts::FactCache;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -146,6 +147,36 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
             .filter(|node| addresses(node).any(|a| a == address));
         claiming.min_by_key(|node| !kopsrun_cluster::kube::is_ready(node))
     })
+}
+
+/// From hosts to the names of their nodes, for a change that every node needs.
+///
+/// # Errors
+/// A node is not in the inventory, or has a control plane and is not in that group.
+pub(crate) fn map_all_hosts(
+    site: &ClusterSite,
+    nodes: &[Node],
+) -> Result<BTreeMap<String, String>, StepFailure> {
+    let (planes, hosts) = (
+        control_plane_hosts(site),
+        crate::engine::groups::planes_and_workers(site).into_iter(),
+    );
+    let found = hosts.filter_map(|host| {
+        let node = find(site, nodes, &host)
+            .filter(|node| !has_plane_label(node) || planes.contains(&host))?;
+        Some((host, name(node).to_owned()))
+    });
+    let found = BTreeMap::from_iter(found);
+    let known = BTreeSet::from_iter(found.values().map(String::as_str));
+    let others = Vec::from_iter(nodes.iter().map(name).filter(|node| !known.contains(node)));
+    if others.is_empty() {
+        return Ok(found);
+    }
+    Err(StepFailure::new(format!(
+        "these nodes are not in their group of the inventory, and would lose the cluster: {}",
+        list_some(others)
+    ))
+    .hint("add them to the inventory, or remove them from the cluster"))
 }
 
 /// The node that has the name of this host. None says nothing: the host may be a node with another name.

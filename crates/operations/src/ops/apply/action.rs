@@ -45,6 +45,11 @@ impl ApplyAction {
                 "Encrypt the Secrets".to_owned(),
                 "give all API servers a key, write each Secret again, and take a backup, as secrets rotate does".to_owned(),
             ),
+            DifferenceKind::Endpoint => (
+                "endpoint",
+                "Move the API endpoint".to_owned(),
+                "add its name to the certificates, change the kubeconfigs node by node, then kube-proxy and kubeadm's configuration".to_owned(),
+            ),
             DifferenceKind::Manual | DifferenceKind::Relabel => (
                 "relabel",
                 format!("Set labels and taints of {few}"),

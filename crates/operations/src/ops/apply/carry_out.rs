@@ -8,9 +8,11 @@ use crate::OperationRequest;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::configuration::CLUSTER;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::add_node::AddOptions;
+use crate::ops::change_endpoint::EndpointOptions;
 use crate::ops::child_run::{self, ChildRun};
 use crate::ops::configure::ConfigureOptions;
 use crate::ops::rotate_secrets::RotateOptions;
@@ -50,10 +52,10 @@ impl Reconciliation {
         for (index, action) in self.actions.iter().enumerate() {
             let mut planned = action.planned_step(self.facts.version);
             // A plan that was agreed to is known by its ids, and this title doesn't name the settings.
-            if action.kind == DifferenceKind::Configure {
+            if let DifferenceKind::Configure | DifferenceKind::Endpoint = action.kind {
                 let sum =
                     Sha256::digest(serde_json::json!(self.facts.settings.differences).to_string());
-                planned.id = format!("configure-{}", hex::encode(&sum[..3]));
+                planned.id = planned.id.replace(CLUSTER, &hex::encode(&sum[..3]));
             }
             let step = StepDefinition::once(&planned.id, run_action).title(&planned.title);
             part.steps
@@ -188,6 +190,7 @@ impl ApplyContext {
                 rolling,
             }
             .into(),
+            DifferenceKind::Endpoint => EndpointOptions {}.into(),
             DifferenceKind::Join => OperationRequest::from(AddOptions {
                 nodes: rolling.hosts,
                 hooks: rolling.hooks,

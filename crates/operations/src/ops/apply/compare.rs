@@ -17,6 +17,7 @@ pub enum DifferenceKind {
     Configure,
     Create,
     Encrypt,
+    Endpoint,
     Join,
     /// Only reported: an edit by hand, or a setting that another tool writes.
     Manual,

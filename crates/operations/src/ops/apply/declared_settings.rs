@@ -6,6 +6,7 @@ use super::compare::{DifferenceKind, HostDifference};
 use super::facts::{DeclaredHost, MachineFinding, SettingsFindings};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::api_route::declared_endpoint::compare_endpoint;
 use crate::facts::configuration::declared::{DeclaredNodeFiles, ENCRYPT};
 use crate::facts::configuration::{CLUSTER, SettingsDrift, group_by_text, running_kubelet};
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
@@ -70,6 +71,18 @@ pub(super) async fn read_settings(
         }
     }
     (found.problems, found.notes) = (drift.refusals, drift.notes);
+    if drift.foreign_owner.is_none()
+        && let Some(endpoint) = compare_endpoint(site, kube, spec).await?
+    {
+        found.add(
+            DifferenceKind::Endpoint,
+            (CLUSTER.to_owned(), endpoint.description),
+        );
+        let why = "the API endpoint can't be moved with --limit: all nodes take part";
+        found
+            .problems
+            .extend(options.is_limited.then(|| why.to_owned()));
+    }
     if has_own_packages(site) {
         found
             .notes

@@ -41,6 +41,9 @@ pub(super) fn plan(
     for host in leaving.iter().filter(|host| host.is_down) {
         plan.remove_host(host)?;
     }
+    // New nodes get the new endpoint, and a node that was the old one can leave afterwards.
+    let hosts = drift.hosts_with(DifferenceKind::Endpoint);
+    plan.add(DifferenceKind::Endpoint, hosts, false);
     let joining = drift.hosts_with(DifferenceKind::Join);
     let (mut servers, workers): (Vec<_>, Vec<_>) = joining
         .iter()

@@ -9,7 +9,6 @@ use kopsrun_backup::find_certificates::find_authorities;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// Signs the new certificate on the node, and adds it to the update of its API server. Nothing is written yet.
 pub(super) async fn add_names(
@@ -26,6 +25,19 @@ pub(super) async fn add_names(
         return Ok(());
     };
     let path = pod::find_certificate(manifest).unwrap_or_default();
+    update.files.insert(
+        0,
+        sign_with_names(remote, &path, &node.missing_names).await?,
+    );
+    Ok(())
+}
+
+/// The file at `path`, with these names in its certificate too.
+pub(crate) async fn sign_with_names(
+    remote: &RemoteHost,
+    path: &str,
+    names: &[String],
+) -> Result<FileUpdate, StepFailure> {
     let refusal = |why: &str| {
         StepFailure::new(format!(
             "{}: {path} can't get more names: {why}",
@@ -35,7 +47,7 @@ pub(super) async fn add_names(
     let files =
         host_files::files(remote, &[path.rsplit_once('/').map_or("", |parts| parts.0)]).await?;
     let mut chain = files
-        .get(&path)
+        .get(path)
         .map(|file| IssuedCertificate::read_all(file.bytes.expose()))
         .unwrap_or_default();
     let old = chain
@@ -45,14 +57,12 @@ pub(super) async fn add_names(
         .into_iter()
         .find(|one| old.signed_by(&one.issued));
     let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
-    let key =
-        X509Certificate::from_der(&old.der).map(|(_, parsed)| parsed.public_key().raw.to_vec());
     let validity = [old.not_before, old.not_after];
     let unsigned = old.issue_for_other_host(
         &signer.issued,
-        &key.unwrap_or_default(),
+        &old.public_key(),
         &str::to_owned,
-        &node.missing_names,
+        names,
         validity,
     );
     *old = sign_certs::sign(
@@ -63,9 +73,9 @@ pub(super) async fn add_names(
     )
     .await?;
     let text: String = chain.iter().map(IssuedCertificate::pem).collect();
-    update.files.insert(
-        0,
-        FileUpdate::new(&path, files.get(&path), Some(text.as_bytes())),
-    );
-    Ok(())
+    Ok(FileUpdate::new(
+        path,
+        files.get(path),
+        Some(text.as_bytes()),
+    ))
 }

@@ -25,14 +25,23 @@ pub(crate) async fn edit(
     name: &str,
     change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
 ) -> Result<(), StepFailure> {
-    let stored = kube.config_map(NAMESPACE, name).await?;
+    edit_in(kube, (NAMESPACE, name), change).await
+}
+
+/// The same in any namespace.
+pub(crate) async fn edit_in(
+    kube: &KubeClient,
+    (namespace, name): (&str, &str),
+    change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
+) -> Result<(), StepFailure> {
+    let stored = kube.config_map(namespace, name).await?;
     let before = stored.clone().unwrap_or_default();
     let mut map = before.clone();
     change(&mut map)?;
     if map == before {
         return Ok(());
     }
-    map.metadata.namespace = Some(NAMESPACE.to_owned());
+    map.metadata.namespace = Some(namespace.to_owned());
     map.metadata.name = Some(name.to_owned());
     let written = match stored {
         Some(_) => kube.replace_config_map(&map).await?,

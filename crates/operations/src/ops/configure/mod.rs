@@ -4,7 +4,7 @@
 //! written when all its nodes have passed, so a change that fails never reaches an upgrade or a new node.
 
 mod add_ons;
-mod certificate;
+pub(crate) mod certificate;
 pub(crate) mod config_maps;
 mod proxy;
 #[cfg(test)]
@@ -12,6 +12,7 @@ mod whole_plan_tests;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::certs::rotation;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::configuration::node::NodeSettings;
@@ -287,6 +288,7 @@ impl Operation for ConfigureOptions {
         change_settings::wait_for_reverts(cx, &hosts).await?;
         let kube = node::open(site).await?;
         lock_cluster(cx).await?;
+        rotation::refuse_under_way(site).await?;
         let nodes = kube.nodes().await?;
         hosts.retain(|host| node::find(site, &nodes, host).is_some());
         let mut drift = SettingsDrift::read(

@@ -4,11 +4,13 @@ use super::configuration::{RecordedCluster, StaticPod};
 use super::set_contents::SetContents;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::spec::ClusterSpec;
 use crate::steps::create::SeedFile;
 use jiff::Timestamp;
 use kopsrun_backup::ControlPlaneArchive;
 use kopsrun_backup::find_certificates::BEFORE;
+use kopsrun_backup::fingerprint::{history_path, parse_history};
 use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_PKI, MANIFESTS};
@@ -52,13 +54,29 @@ fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
     (is_mounted || relative_path(path, KUBEADM_PKI).is_some()) && !belongs_to_machine(path)
 }
 
+/// A set from the middle of a rotation has two CAs in a file, and the key of the first. None: this file stays as it is.
+fn keep_signing_authority(contents: &SetContents, path: &str) -> Option<Secret<Vec<u8>>> {
+    let history = parse_history(contents.files.get(&history_path(path))?.content.expose());
+    let all = PemBlock::parse_all(contents.files.get(path)?.content.expose());
+    let (first, others) = all.split_first()?;
+    let others = others
+        .iter()
+        .filter(|one| !history.contains(&one.key_hash()));
+    Some(Secret::new(
+        PemBlock::format_all([first].into_iter().chain(others))
+            .expose()
+            .clone()
+            .into_bytes(),
+    ))
+}
+
 pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
     let files = contents.files.iter();
     let shared = files.filter(|(path, _)| is_shared(path, &contents.cluster));
     let seeds = shared.filter_map(|(path, file)| {
         Some(SeedFile {
             path: HostPath::new(path)?,
-            content: file.content.clone(),
+            content: keep_signing_authority(contents, path).unwrap_or_else(|| file.content.clone()),
             mode: file.mode,
         })
     });

@@ -55,7 +55,7 @@ impl RecoverOptions {
     ) -> Result<OperationReport, OperationStop> {
         let mut has_begun = has_finished_action(cx)?;
         cx.progress("reading the certificates".to_owned());
-        let search = async { Ok(Box::pin(self.find_expired_hosts(cx)).await) };
+        let search = async { Ok(Box::pin(self.find_expired_hosts(cx)).await?) };
         let mut expired = cx.read_before_steps(search).await?;
         loop {
             let action = if !expired.is_empty() {

@@ -1,8 +1,9 @@
 //! Before all else: with expired certificates nothing can be asked, and nothing that is started works.
 
 use super::RecoverOptions;
-use crate::engine::{RunContext, groups};
+use crate::engine::{RunContext, StepFailure, groups};
 use crate::ops::renew_certs::{self, RenewOptions};
+use crate::ops::rotate_certs;
 use futures::future::join_all;
 use kopsrun_journal::EventSink;
 use std::time::Duration;
@@ -21,7 +22,13 @@ pub(super) fn renew_options(hosts: Vec<String>) -> RenewOptions {
 
 impl RecoverOptions {
     /// The reachable hosts with a certificate that has expired and can be renewed. What keeps that from being known stops no recovery.
-    pub(super) async fn find_expired_hosts(&self, cx: &RunContext) -> Vec<String> {
+    ///
+    /// # Errors
+    /// A CA has expired. Whatever is restored would not work.
+    pub(super) async fn find_expired_hosts(
+        &self,
+        cx: &RunContext,
+    ) -> Result<Vec<String>, StepFailure> {
         let mut hosts = groups::planes_and_workers(&cx.site);
         hosts.extend(groups::etcd_hosts(&cx.site));
         let each = hosts
@@ -35,14 +42,17 @@ impl RecoverOptions {
                     .map(|_| host.clone())
             });
         let options = renew_options(join_all(each).await.into_iter().flatten().collect());
-        match renew_certs::find_due_hosts(&cx.site, &options, Some(cx)).await {
-            Ok(due) if due.is_empty() => Vec::new(),
-            // All of them, so that a later try has the same options, and finishes this one.
-            Ok(_) => options.hosts,
-            Err(why) => {
-                cx.warn(None, format!("no certificate is renewed: {why}"));
-                Vec::new()
-            }
-        }
+        rotate_certs::refuse_expired_authority(&cx.site, &options.hosts).await?;
+        Ok(
+            match renew_certs::find_due_hosts(&cx.site, &options, Some(cx)).await {
+                Ok(due) if due.is_empty() => Vec::new(),
+                // All of them, so that a later try has the same options, and finishes this one.
+                Ok(_) => options.hosts,
+                Err(why) => {
+                    cx.warn(None, format!("no certificate is renewed: {why}"));
+                    Vec::new()
+                }
+            },
+        )
     }
 }

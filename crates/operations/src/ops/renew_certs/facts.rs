@@ -290,7 +290,7 @@ fn end(
             authority.issued.subject,
             last.strftime("%F")
         ))
-        .hint("replace the CA on all nodes first"));
+        .hint("renew the CA first: kopsrun certs renew --ca"));
     }
     let length = match intent.options.days {
         Some(days) => hours(days),

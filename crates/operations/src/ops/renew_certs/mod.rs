@@ -12,7 +12,7 @@ mod processes;
 mod remaining;
 mod renew_context;
 mod steps;
-mod subjects;
+pub(crate) mod subjects;
 
 pub use facts::{CertificateUse, RenewOptions};
 

@@ -63,7 +63,7 @@ impl RemainingCertificates {
             if ca.not_after <= now + SOON {
                 let day = ca.not_after.strftime("%F");
                 let hint = format!(
-                    "the CA '{issuer}' is valid only until {day}, and CAs are not renewed: replace it on all nodes"
+                    "the CA '{issuer}' is valid only until {day}; renew it: kopsrun certs renew --ca"
                 );
                 self.due.insert(ca.der.clone(), (false, hint));
             }

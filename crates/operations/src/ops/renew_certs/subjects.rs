@@ -2,6 +2,8 @@
 
 use super::facts::LeafCertificate;
 use jiff::Timestamp;
+use kopsrun_backup::HostRoles;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
 
 /// What common names begin with that kubeadm, kubespray and etcd's own guide give to the parts of a control plane.
 const CONTROL_PLANE_NAMES: [&str; 8] = [
@@ -23,19 +25,33 @@ const WORKER_GROUPS: [&str; 3] = ["system:kube-proxy", "system:node-proxier", "s
 
 /// Why this file is renewed only when the operator names it. None: it is renewed.
 pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<String> {
-    let (issued, place) = (&leaf.issued, &leaf.place);
+    let why = judge_subject(
+        &leaf.issued,
+        (&leaf.place.host, &leaf.place.path),
+        leaf.roles,
+        now,
+    );
+    why.filter(|_| leaf.roles.is_worker() || !leaf.is_read_by_etcd)
+}
+
+/// The same for a certificate at this path of this host.
+pub(crate) fn judge_subject(
+    issued: &IssuedCertificate,
+    (host, path): (&str, &str),
+    roles: HostRoles,
+    now: Timestamp,
+) -> Option<String> {
     let values = |key: &'static str| {
         let parts = issued.subject.split([',', '+']);
         parts.filter_map(move |part| part.trim().strip_prefix(key))
     };
     // A node may have the short form of its host's name. The first part of an address is no name.
-    let short = place
-        .host
+    let short = host
         .split('.')
         .next()
         .filter(|part| part.parse::<u8>().is_err());
     let is_host = |name: &str| {
-        [Some(&*place.host), short]
+        [Some(host), short]
             .into_iter()
             .flatten()
             .any(|own| own.eq_ignore_ascii_case(name))
@@ -46,13 +62,13 @@ pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<
             .filter_map(|prefix| name.strip_prefix(prefix));
         name == "system:kube-proxy" || hosts.any(is_host)
     };
-    if leaf.roles.is_worker() {
+    if roles.is_worker() {
         let is_for_it = values("CN=").next().is_some()
             && values("CN=").all(is_own)
             && values("O=").all(|group| WORKER_GROUPS.contains(&group));
         return (!is_for_it).then(|| "which is not a worker's own certificate".to_owned());
     }
-    if issued.not_after > now || leaf.is_read_by_etcd {
+    if issued.not_after > now {
         return None;
     }
     // Somebody may still have its key who isn't to get in.
@@ -63,11 +79,9 @@ pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<
                 .iter()
                 .any(|usual| name.starts_with(usual))
     };
-    let is_needed = values("CN=").any(is_usual)
-        || NAMED_AFTER_MACHINE
-            .iter()
-            .any(|end| place.path.ends_with(end));
-    (!is_needed || place.path.starts_with("/root/")).then(|| {
+    let is_needed =
+        values("CN=").any(is_usual) || NAMED_AFTER_MACHINE.iter().any(|end| path.ends_with(end));
+    (!is_needed || path.starts_with("/root/")).then(|| {
         let ended = issued.not_after.strftime("%F");
         format!("a user certificate that expired on {ended}")
     })

@@ -22,7 +22,7 @@ use crate::steps::change_settings::{self, prepare_rollout};
 use crate::steps::members;
 use crate::steps::readiness::ReadinessConditions;
 use crate::steps::rolling::{RollingOptions, RollingTarget, steps};
-use crate::tools::backup::{self, drill, safety_set};
+use crate::tools::backup::safety_set;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind;
@@ -171,21 +171,7 @@ impl KeyRotation {
     }
 
     async fn back_up(&self) -> Result<String, StepFailure> {
-        let (cx, site) = (&self.cx, &self.cx.site);
-        let options = backup::CreateBackupOptions {
-            hosts: groups::servers(site),
-            more: Vec::new(),
-            seal: safety_set::choose_encryption(site, cx)?,
-        };
-        let set = backup::create(site, &options, cx).await?;
-        if let Some(missing) = set.manifest.missing.first() {
-            return Err(StepFailure::new(format!(
-                "the backup set lacks the files of {}: {}",
-                missing.node, missing.reason
-            )));
-        }
-        drill::drill(site, &set, &drill::DrillPrograms::default(), cx).await?;
-        Ok(format!("{} is VERIFIED", set.manifest.set))
+        safety_set::take_verified(&self.cx, groups::servers(&self.cx.site)).await
     }
 
     async fn erase_history(&self) -> Result<String, StepFailure> {

@@ -5,6 +5,8 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::groups;
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::certs::rotation;
 use crate::facts::machine::{check_node_layout, read_machine};
 use crate::facts::{node, settings};
 use crate::steps::machine_rules::{self, KubeletMachine, READ_CGROUPS};
@@ -109,6 +111,53 @@ pub(super) async fn check(
             .and_then(machine_rules::warn_of_ipvs),
     );
     Ok(notes)
+}
+
+pub(super) const CHAIN_NOTE: &str = "pods from before a CA rotation need the API servers' cross-certificate, so kubeadm renews no certificate; \
+    renew them afterwards: kopsrun certs renew";
+
+/// kubeadm's renewal drops the chain behind the API server's certificate, by which older pods trust it.
+///
+/// # Errors
+/// They need it, and kubespray would run kubeadm.
+pub(super) async fn needs_cross_certificate(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    targets: &BTreeMap<String, UpgradeTarget>,
+) -> Result<bool, StepFailure> {
+    let runs_kubeadm = |target: &&UpgradeTarget| {
+        matches!(
+            target.provisioner,
+            NodeProvisioner::Kubeadm | NodeProvisioner::Kubespray(_)
+        )
+    };
+    let Some(target) = targets
+        .values()
+        .filter(|target| target.node.plane)
+        .find(runs_kubeadm)
+    else {
+        return Ok(false);
+    };
+    let host = Box::pin(HostCredentials::read(site, &target.node.host)).await?;
+    let served = host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file");
+    if served.is_none_or(|(_, file)| {
+        file.blocks()
+            .filter(|block| block.certificate.is_some())
+            .count()
+            < 2
+    }) {
+        return Ok(false);
+    }
+    let (change, mut older) = (rotation::read_root_change(kube).await?, 0);
+    kube.for_each_pod(None, |pod| {
+        older += usize::from(rotation::is_older_pod(&pod, change));
+    })
+    .await?;
+    if older > 0 && target.provisioner != NodeProvisioner::Kubeadm {
+        return Err(StepFailure::new(format!("kubespray would drop the cross-certificate by which {older} pods from before a CA rotation trust the API servers"))
+            .hint(format!("first restart all pods that were created before {change}")));
+    }
+    Ok(older > 0)
 }
 
 /// The lines of [`READ`], and those of the kubelet that runs.

@@ -29,6 +29,7 @@ pub(super) struct KubernetesChange {
     /// `v1.21.0`
     pub(super) version: String,
     back: bool,
+    keeps_certificates: bool,
     waves: Vec<Vec<UpgradeTarget>>,
     /// Workers that leave this version out, and have a kubeadm.
     followers: Vec<UpgradeTarget>,
@@ -61,6 +62,14 @@ impl KubernetesChange {
             bundles: OnceLock::new(),
             version,
             back,
+            keeps_certificates: false,
+        }
+    }
+
+    pub(super) fn keep_certificates(self, keeps_certificates: bool) -> Self {
+        Self {
+            keeps_certificates,
+            ..self
         }
     }
 
@@ -73,6 +82,7 @@ impl KubernetesChange {
             cx: &rollout.cx,
             version: &self.version,
             first,
+            keeps_certificates: self.keeps_certificates,
         }
     }
 

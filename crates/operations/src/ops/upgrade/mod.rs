@@ -24,6 +24,7 @@ pub(crate) use version_skew::is_supported_skew;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::certs::rotation;
 use crate::facts::node;
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::ops::upgrade_etcd as etcd_upgrade;
@@ -131,11 +132,16 @@ impl Operation for UpgradeOptions {
             let text = "all selected nodes already run this version; nothing was changed";
             return Err(OperationReport::done(text).into());
         }
+        rotation::refuse_under_way(&cx.site).await?;
         concurrent_maintenance::refuse(&facts.others_at_work, self.rolling.despite_others)?;
         let targets = collect_facts::targets(&cx.site, kube, &plan, &self.rolling.hosts).await?;
+        let keeps_chain =
+            inspect_machines::needs_cross_certificate(&cx.site, kube, &targets).await?;
         let progress = Arc::default();
         let roll = |one: &VersionPlan| {
-            let change = Arc::new(KubernetesChange::new(one, &targets, self.back));
+            let change = Arc::new(
+                KubernetesChange::new(one, &targets, self.back).keep_certificates(keeps_chain),
+            );
             let rollout = Arc::new(RollingContext {
                 command: COMMAND,
                 step_suffix: if one.version == to {
@@ -156,6 +162,7 @@ impl Operation for UpgradeOptions {
             return Err(StepFailure::new("the plan has no version").into());
         };
         let (mut notes, mut trials) = (plan.notes.clone(), PlanPart::default());
+        notes.extend(keeps_chain.then(|| inspect_machines::CHAIN_NOTE.to_owned()));
         if !self.back {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
             for (change, rollout) in &rolls {

@@ -47,6 +47,8 @@ pub(super) struct SoftwareTarget<'a> {
     pub(super) version: &'a str,
     /// kubeadm changes what the cluster knows of itself; after the first control plane that is done.
     pub(super) first: bool,
+    /// kubeadm must not renew them.
+    pub(super) keeps_certificates: bool,
 }
 
 pub(super) fn kubespray_rollback_refusal() -> StepFailure {
@@ -121,6 +123,10 @@ impl SoftwareTarget<'_> {
             proxy::step_variable(&self.cx.site, hosts.split(','))?,
             ("kube_version", json!(self.version)),
             ("kubernetes_first", json!(self.first)),
+            (
+                "kubernetes_renews_certificates",
+                json!(!self.keeps_certificates),
+            ),
         ]))
     }
 

@@ -22,6 +22,16 @@ pub(super) async fn has_other_nginx(remote: &RemoteHost) -> Result<bool, StepFai
             .is_success)
 }
 
+pub(crate) async fn refuse_other_nginx(remote: &RemoteHost) -> Result<(), StepFailure> {
+    if has_other_nginx(remote).await? {
+        return Err(StepFailure::new(format!(
+            "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",
+            remote.name
+        )));
+    }
+    Ok(())
+}
+
 fn format_settings(addresses: &[String]) -> String {
     let servers = addresses.iter();
     let servers = servers.map(|address| format!("    server {}:{PORT};", url_host(address)));
@@ -75,17 +85,12 @@ fn format_manifest(image: &str) -> String {
 }
 
 /// It starts with the kubelet. `addresses`: those of the control-plane nodes.
-pub(super) async fn write_files(
+pub(crate) async fn write_files(
     remote: &RemoteHost,
     image: &str,
     addresses: &[String],
 ) -> Result<(), StepFailure> {
-    if has_other_nginx(remote).await? {
-        return Err(StepFailure::new(format!(
-            "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",
-            remote.name
-        )));
-    }
+    refuse_other_nginx(remote).await?;
     remote
         .make_directories(&["/etc/nginx", MANIFESTS], "755")
         .await?;

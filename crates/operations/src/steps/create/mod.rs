@@ -6,7 +6,7 @@
 mod check_ports;
 mod create_context;
 pub(crate) mod kubeadm_config;
-mod local_balancer;
+pub(crate) mod local_balancer;
 mod machine_state;
 mod plan_notes;
 mod preconditions;

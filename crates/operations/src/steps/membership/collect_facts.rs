@@ -13,6 +13,7 @@ use crate::engine::groups::{GROUP, is_member};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::certs::etcd_files::named_paths;
 use crate::facts::certs::etcd_member_certs::{self, LiveAuthorities};
+use crate::facts::certs::rotation;
 use crate::facts::cluster_identity;
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::inspect_machine;
@@ -352,7 +353,7 @@ impl ClusterAccess {
                 why => there = why,
             }
         }
-        let why = match from_backup(site, &target.host).await {
+        let why = match from_backup(site, &target.host, &template_member.remote).await {
             Ok((set, archived)) => match gate.find_problem(&archived).await? {
                 None => {
                     return Ok((
@@ -491,14 +492,16 @@ async fn information(
 async fn from_backup(
     site: &ClusterSite,
     node: &str,
+    live: &RemoteHost,
 ) -> Result<(BackupSet, ArchivedHost), StepFailure> {
     let set = cluster_identity::newest(site, node, None).await?;
-    if set.manifest.member_archive(node).is_none() {
+    let Some(archive) = set.manifest.member_archive(node) else {
         return Err(StepFailure::new(format!(
             "{node} was a worker when {} was taken, so an etcd member gets nothing from its archive",
             set.manifest.set
         )));
-    }
+    };
+    rotation::refuse_outdated_archive(live, archive).await?;
     let archived = ArchivedHost::open(&set, node, &site.backup_keys)?;
     Ok((set, archived))
 }

@@ -101,7 +101,7 @@ impl Reconfigure<'_> {
         !others.is_empty() && api::answers(site, self.host).await
     }
 
-    fn find_member<'v>(&self, view: &'v ClusterView) -> Option<&'v ObservedMember> {
+    pub(super) fn find_member<'v>(&self, view: &'v ClusterView) -> Option<&'v ObservedMember> {
         match self.gate {
             GateRule::AllMembersHealthy(id) => view.by_id(id),
             _ => members::of_host(&self.cx.site, view, self.host),

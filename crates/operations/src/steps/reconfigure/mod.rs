@@ -1,9 +1,10 @@
 //! The course for one host of every change that restarts components: gate, change, restart, wait, verify.
 //!
-//! `upgrade`, `patch`, `etcd upgrade`, `certs renew` and the changes of `--etcd-servers` and of the API endpoint all take it, one host
+//! `upgrade`, `patch`, `etcd upgrade`, `certs renew`, `certs rotate` and the changes of `--etcd-servers` and of the API endpoint all take it, one host
 //! after the other. [`rolling`](super::rolling) puts hooks and a drain around it.
 
 mod gate;
+pub(crate) mod replace_files;
 
 pub(crate) use gate::GateRule;
 
@@ -118,23 +119,32 @@ impl Reconfigure<'_> {
         (self.wait.until(&what, (PAUSE, self.limit), look, late)).await
     }
 
+    /// `id`: none for whichever member the host has. An interrupted run may have left that down, so that the gate has not seen it.
+    async fn wait_for_member(&self, id: Option<u64>) -> Result<(), StepFailure> {
+        let look = async || {
+            let view = match status::etcd(&self.cx.site).await {
+                Ok(now) => now.view,
+                Err(why) => return Ok(Err(why.message)),
+            };
+            let is_back = match id {
+                Some(id) => view.by_id(id).is_some_and(ObservedMember::healthy),
+                None => self.find_member(&view).is_none_or(ObservedMember::healthy),
+            };
+            Ok(is_back.then_some(()).ok_or("it is not healthy".to_owned()))
+        };
+        let what = format!("the etcd member on {}", self.host);
+        let late = |why| {
+            let waited = self.limit.as_secs();
+            StepFailure::new(format!("{what} isn't back after {waited} s: {why}"))
+                .hint("check the members: kopsrun etcd status")
+        };
+        (self.wait.until(&what, (PAUSE, self.limit), look, late)).await
+    }
+
     async fn wait_until_serving(&self, before: ServingBefore) -> Result<(), StepFailure> {
         let (site, host) = (&self.cx.site, self.host);
-        if let Some(id) = before.member {
-            let look = async || {
-                Ok(match status::etcd(site).await {
-                    Ok(now) if now.view.by_id(id).is_some_and(ObservedMember::healthy) => Ok(()),
-                    Ok(_) => Err("it is not healthy".to_owned()),
-                    Err(why) => Err(why.message),
-                })
-            };
-            let what = format!("the etcd member on {host}");
-            let late = |why| {
-                let waited = self.limit.as_secs();
-                StepFailure::new(format!("{what} isn't back after {waited} s: {why}"))
-                    .hint("check the members: kopsrun etcd status")
-            };
-            (self.wait.until(&what, (PAUSE, self.limit), look, late)).await?;
+        if before.member.is_some() {
+            self.wait_for_member(before.member).await?;
         }
         if before.has_api_server {
             api::wait_for_apiserver(site, host, self.limit, self.wait).await?;

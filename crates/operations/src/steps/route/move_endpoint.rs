@@ -31,7 +31,7 @@ const RESTART_DUE: &str = "kopsrun.io/restart-due";
 const RESTART_LIMIT: Duration = Duration::from_secs(120);
 
 /// A kubeconfig that only a configuration file names is known by its usual name, such as `scheduler.conf`.
-fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
+pub(crate) fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
     let name = component.kind.program().trim_start_matches("kube-");
     component.kubeconfig().as_deref() == Some(path)
         || component.kind != ComponentKind::Etcd && path.ends_with(&format!("{name}.conf"))

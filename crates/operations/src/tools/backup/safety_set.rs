@@ -1,9 +1,32 @@
-//! How a set is encrypted that an operation takes for itself. The operation must be able to open it, also at night.
+//! A set that an operation takes for itself. The operation must be able to open it, also at night.
 
-use crate::engine::StepFailure;
+use super::drill;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use kopsrun_backup::{KeyDirectory, SetEncryption};
 use kopsrun_journal::EventSink;
+
+/// Takes a complete set of these hosts and drills it. Returns the result of a step.
+pub(crate) async fn take_verified(
+    cx: &RunContext,
+    hosts: Vec<String>,
+) -> Result<String, StepFailure> {
+    let site = &cx.site;
+    let options = super::CreateBackupOptions {
+        hosts,
+        more: Vec::new(),
+        seal: choose_encryption(site, cx)?,
+    };
+    let set = super::create(site, &options, cx).await?;
+    if let Some(missing) = set.manifest.missing.first() {
+        return Err(StepFailure::new(format!(
+            "the backup set lacks the files of {}: {}",
+            missing.node, missing.reason
+        )));
+    }
+    drill::drill(site, &set, &drill::DrillPrograms::default(), cx).await?;
+    Ok(format!("{} is VERIFIED", set.manifest.set))
+}
 
 /// With the key that the operation was given, or else with the controller's own. It never asks.
 pub(crate) fn choose_encryption(

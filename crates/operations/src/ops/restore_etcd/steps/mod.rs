@@ -1,6 +1,7 @@
 //! One file a step.
 
 mod aside;
+mod authorities;
 mod backup;
 mod control_plane;
 pub(super) mod keys;
@@ -37,6 +38,7 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         verify::step(),
         control_plane::step(),
         kubelets::step(),
+        authorities::step(),
         backup::step(),
     ];
     let keys = (!restore.keys.is_empty()).then(keys::step);

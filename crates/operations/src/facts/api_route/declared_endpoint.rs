@@ -1,0 +1,88 @@
+//! Whether the cluster has the API endpoint that the inventory declares.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::settings::{self, CLUSTER_CONFIGURATION};
+use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use crate::facts::urls::{host_and_port, is_loopback};
+use kopsrun_cluster::kube::{KubeClient, PORT};
+use std::collections::BTreeSet;
+
+/// On kubeadm's ConfigMap until a change of the endpoint is complete. It lists the endpoints that nodes may have meanwhile.
+pub(crate) const ENDPOINTS_IN_USE: &str = "kopsrun.io/endpoints-in-use";
+/// kubespray's variable. An inventory that merely has no balancer says nothing about a cluster that another tool has made.
+const LOCAL: &str = "loadbalancer_apiserver_localhost";
+
+/// A host and a port.
+pub(crate) type ServerAddress = (String, u16);
+
+/// kubeadm takes an endpoint without a port.
+pub(crate) fn parse_endpoint(text: &str) -> Option<ServerAddress> {
+    let has_port = text.parse::<http::Uri>().ok()?.port().is_some();
+    host_and_port(text).map(|(host, port)| (host, if has_port { port } else { PORT }))
+}
+
+pub(crate) struct EndpointDrift {
+    /// Empty for a cluster without `controlPlaneEndpoint`.
+    pub(crate) former: BTreeSet<ServerAddress>,
+    pub(crate) description: String,
+}
+
+/// None: it has, or the inventory declares none.
+pub(crate) async fn compare_endpoint(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    spec: &ClusterSpec,
+) -> Result<Option<EndpointDrift>, StepFailure> {
+    let (name, key) = CLUSTER_CONFIGURATION;
+    let map = kube
+        .config_map("kube-system", name)
+        .await?
+        .unwrap_or_default();
+    let cluster = map
+        .data
+        .and_then(|data| settings::parse_document(data.get(key)?.as_bytes()))
+        .unwrap_or_default();
+    let in_use = map
+        .metadata
+        .annotations
+        .and_then(|mut notes| notes.remove(ENDPOINTS_IN_USE));
+    let (live, wanted) = (
+        cluster["controlPlaneEndpoint"].as_str(),
+        spec.endpoint.host_and_port(),
+    );
+    let now = live.and_then(parse_endpoint);
+    let is_same = match spec.endpoint {
+        // The mapping wins over the variables, also in a new cluster.
+        _ if !spec.cluster_overrides["controlPlaneEndpoint"].is_null() => return Ok(None),
+        ApiEndpoint::External { .. } => now == parse_endpoint(&wanted),
+        ApiEndpoint::LocalBalancer { .. } => {
+            let is_local = now.as_ref().is_some_and(|(host, _)| is_loopback(host));
+            let switch = (site.variable)(&spec.control_plane_hosts[0], LOCAL);
+            if !is_local && switch.and_then(|text| host::parse_boolean(&text)) != Some(true) {
+                let hint = format!(
+                    "set `loadbalancer_apiserver` to the old or the new endpoint, or `{LOCAL}: true`"
+                );
+                let why = StepFailure::new("a change of the API endpoint is unfinished, and the inventory names no endpoint").hint(hint);
+                return in_use.map_or(Ok(None), |_| Err(why));
+            }
+            is_local
+        }
+    };
+    let description = match live {
+        _ if is_same && in_use.is_none() => return Ok(None),
+        _ if is_same => format!("some nodes may have another API endpoint than {wanted}"),
+        Some(live) => format!("the API endpoint is {live} instead of {wanted}"),
+        None => format!("there is no API endpoint, and it should be {wanted}"),
+    };
+    let former = in_use
+        .unwrap_or_default()
+        .split(' ')
+        .filter_map(parse_endpoint)
+        .chain(now)
+        .collect();
+    Ok(Some(EndpointDrift {
+        former,
+        description,
+    }))
+}

@@ -1,0 +1,191 @@
+//! The certificates and keys in a PEM file or a kubeconfig, and the same file with others. Pure.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kopsrun_backup::public_key::public_key;
+use kopsrun_cluster::pki::reissue::{IssuedCertificate, encode_pem};
+use kopsrun_safe_types::secret::Secret;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::ops::Range;
+use x509_parser::pem::Pem;
+
+const EMBEDDED: [&str; 3] = [
+    "certificate-authority-data",
+    "client-certificate-data",
+    "client-key-data",
+];
+
+/// A certificate, a public key or a private key.
+#[derive(Debug, Clone)]
+pub(crate) struct PemBlock {
+    label: String,
+    der: Secret<Vec<u8>>,
+    pub(crate) certificate: Option<IssuedCertificate>,
+    /// SubjectPublicKeyInfo in DER. Of a private key only its last part, the key's bits. Empty: it can't be read.
+    pub(crate) public_key: Vec<u8>,
+}
+
+impl PartialEq for PemBlock {
+    fn eq(&self, other: &Self) -> bool {
+        self.der.expose() == other.der.expose()
+    }
+}
+
+impl From<IssuedCertificate> for PemBlock {
+    fn from(certificate: IssuedCertificate) -> Self {
+        Self::new("CERTIFICATE", certificate.der)
+    }
+}
+
+impl PemBlock {
+    pub(crate) fn new(label: &str, der: Vec<u8>) -> Self {
+        let certificate = IssuedCertificate::der(&der);
+        let public_key = match &certificate {
+            Some(certificate) => certificate.public_key(),
+            None if label == "PUBLIC KEY" => der.clone(),
+            None => public_key(label, &der).unwrap_or_default(),
+        };
+        Self {
+            label: label.to_owned(),
+            der: Secret::new(der),
+            certificate,
+            public_key,
+        }
+    }
+
+    pub(crate) fn parse_all(text: &[u8]) -> Vec<Self> {
+        let blocks = Pem::iter_from_buffer(text).filter_map(Result::ok);
+        blocks
+            .map(|block| Self::new(&block.label, block.contents))
+            .collect()
+    }
+
+    pub(crate) fn format_all<'a>(blocks: impl IntoIterator<Item = &'a Self>) -> Secret<String> {
+        Secret::new(
+            blocks
+                .into_iter()
+                .map(|block| encode_pem(&block.label, block.der.expose()))
+                .collect(),
+        )
+    }
+
+    pub(crate) fn is_private(&self) -> bool {
+        self.label.ends_with("PRIVATE KEY")
+    }
+
+    /// Both are certificates or public keys, of one key. A renewed CA is still the same.
+    pub(crate) fn has_same_key(&self, other: &Self) -> bool {
+        !self.is_private() && !self.public_key.is_empty() && self.public_key == other.public_key
+    }
+
+    pub(crate) fn is_private_key_of(&self, public: &Self) -> bool {
+        self.is_private()
+            && !self.public_key.is_empty()
+            && public.public_key.ends_with(&self.public_key)
+    }
+
+    pub(crate) fn is_signed_by(&self, authority: &Self) -> bool {
+        let both = self
+            .certificate
+            .as_ref()
+            .zip(authority.certificate.as_ref());
+        both.is_some_and(|(own, authority)| own.signed_by(authority))
+    }
+
+    /// None for a CA. One of X.509 v1 is known only by having signed itself.
+    pub(crate) fn as_leaf(&self) -> Option<&IssuedCertificate> {
+        self.certificate
+            .as_ref()
+            .filter(|one| !one.ca && !one.signed_by(one))
+    }
+
+    /// The SHA-256 of the public key in hexadecimal, as in a cluster's fingerprint.
+    pub(crate) fn key_hash(&self) -> String {
+        hex::encode(Sha256::digest(&self.public_key))
+    }
+}
+
+impl Serialize for PemBlock {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.is_private() {
+            return Err(serde::ser::Error::custom("a private key is never recorded"));
+        }
+        serializer.serialize_str(Self::format_all([self]).expose())
+    }
+}
+
+impl<'de> Deserialize<'de> for PemBlock {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let block = Self::parse_all(String::deserialize(deserializer)?.as_bytes()).pop();
+        block.ok_or_else(|| serde::de::Error::custom("expected PEM text"))
+    }
+}
+
+/// A whole PEM file, or one value of a kubeconfig.
+#[derive(Clone, PartialEq)]
+pub(crate) struct PemSection {
+    /// Where a kubeconfig has it, in base64.
+    embedded_at: Option<Range<usize>>,
+    /// Empty: the value of a kubeconfig can't be read.
+    pub(crate) blocks: Vec<PemBlock>,
+}
+
+impl PemSection {
+    /// Its first certificate, unless that is a CA. The others are its chain then.
+    pub(crate) fn leaf(&self) -> Option<&PemBlock> {
+        let first = self.blocks.iter().find(|block| block.certificate.is_some());
+        first.filter(|block| block.as_leaf().is_some())
+    }
+
+    /// It is a bundle of CAs or public keys, and has this one.
+    pub(crate) fn trusts(&self, key: &PemBlock) -> bool {
+        self.leaf().is_none() && self.blocks.iter().any(|block| block.has_same_key(key))
+    }
+}
+
+/// In the order of the file. A kubeconfig may be YAML or JSON.
+pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
+    let text = str::from_utf8(content).unwrap_or_default();
+    let mut values = Vec::new();
+    for (at, name) in EMBEDDED.iter().flat_map(|name| text.match_indices(name)) {
+        let line = text[..at].rsplit('\n').next().unwrap_or_default();
+        let value = text[at + name.len()..].trim_start_matches(['"', '\'', ':', ' ']);
+        let rest =
+            value.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "+/=".contains(c));
+        values.extend(
+            (!line.contains('#')).then(|| text.len() - value.len()..text.len() - rest.len()),
+        );
+    }
+    if values.is_empty() {
+        let blocks = PemBlock::parse_all(text.as_bytes());
+        return Vec::from_iter((!blocks.is_empty()).then_some(PemSection {
+            embedded_at: None,
+            blocks,
+        }));
+    }
+    values.sort_by_key(|range| range.start);
+    values.dedup_by(|next, last| next.start < last.end);
+    let decode = |range: Range<usize>| {
+        let pem = Secret::new(STANDARD.decode(&text[range.clone()]).unwrap_or_default());
+        PemSection {
+            blocks: PemBlock::parse_all(pem.expose()),
+            embedded_at: Some(range),
+        }
+    };
+    values.into_iter().map(decode).collect()
+}
+
+/// `sections` were parsed from `content`, and changed since. All other text of a kubeconfig stays.
+pub(crate) fn format_sections(content: &[u8], sections: &[PemSection]) -> Secret<Vec<u8>> {
+    let mut content = content.to_vec();
+    for section in sections.iter().rev() {
+        let pem = PemBlock::format_all(&section.blocks);
+        match section.embedded_at.clone() {
+            Some(_) if section.blocks.is_empty() => {}
+            Some(range) => drop(content.splice(range, STANDARD.encode(pem.expose()).into_bytes())),
+            None => content = pem.expose().clone().into_bytes(),
+        }
+    }
+    Secret::new(content)
+}

@@ -1,0 +1,99 @@
+//! The endpoint in the cluster: for kube-proxy, for new nodes, and for kubeadm.
+
+use super::nodes::replace_servers;
+use super::{EndpointContext, format_address};
+use crate::engine::StepFailure;
+use crate::facts::api_route::declared_endpoint::ENDPOINTS_IN_USE;
+use crate::facts::settings::{self, CLUSTER_CONFIGURATION, items, to_text};
+use crate::ops::configure::config_maps::{NAMESPACE, edit, edit_in};
+use http::Method;
+use kopsrun_cluster::kube::ConfigMap;
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const KUBE_PROXY: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
+
+impl EndpointContext {
+    pub(super) async fn note_endpoints(&self) -> Result<String, StepFailure> {
+        let all =
+            Vec::from_iter(self.former.iter().chain([&self.new]).map(format_address)).join(" ");
+        let annotate = |map: &mut ConfigMap| {
+            map.metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(ENDPOINTS_IN_USE.to_owned(), all);
+            Ok(())
+        };
+        edit(&self.kube, CLUSTER_CONFIGURATION.0, annotate)
+            .await
+            .map(|()| String::new())
+    }
+
+    pub(super) async fn update_clients(&self) -> Result<String, StepFailure> {
+        let replace = |map: &mut ConfigMap| {
+            for (_, text) in map.data.iter_mut().flatten() {
+                *text = replace_servers(text, |_| Some(self.new.clone()));
+            }
+            Ok(())
+        };
+        edit_in(&self.kube, ("kube-public", "cluster-info"), replace).await?;
+        edit_in(&self.kube, (NAMESPACE, "kube-proxy"), replace).await?;
+        if self.kube.object(KUBE_PROXY).await?.is_none() {
+            return Ok("there is no DaemonSet kube-proxy".to_owned());
+        }
+        // The same value in a later run restarts nothing again.
+        let metadata =
+            json!({ "annotations": { "kopsrun.io/api-endpoint": format_address(&self.new) } });
+        let patch = json!({ "spec": { "template": { "metadata": metadata } } });
+        self.kube
+            .send("restart kube-proxy", (Method::PATCH, KUBE_PROXY), &patch)
+            .await?;
+        let look = async || {
+            let set = self.kube.object(KUBE_PROXY).await?.unwrap_or_default();
+            let count = |name: &str| set["status"][name].as_u64().unwrap_or_default();
+            let (done, all) = (
+                count("updatedNumberScheduled").min(count("numberAvailable")),
+                count("desiredNumberScheduled"),
+            );
+            let is_done =
+                set["status"]["observedGeneration"] == set["metadata"]["generation"] && done == all;
+            Ok(is_done
+                .then(String::new)
+                .ok_or(format!("{done} of {all} pods are new and ready")))
+        };
+        let late = |why| {
+            StepFailure::new(format!("kube-proxy has not restarted: {why}"))
+                .hint("check its pods: kubectl -n kube-system describe daemonset kube-proxy")
+        };
+        let limit = Duration::from_secs(300 + 30 * self.nodes.len() as u64);
+        self.cx
+            .wait()
+            .until("kube-proxy", (Duration::from_secs(1), limit), look, late)
+            .await
+    }
+
+    pub(super) async fn update_kubeadm(&self) -> Result<String, StepFailure> {
+        let (name, key) = CLUSTER_CONFIGURATION;
+        let write = |map: &mut ConfigMap| {
+            map.metadata
+                .annotations
+                .get_or_insert_default()
+                .remove(ENDPOINTS_IN_USE);
+            let text = map
+                .data
+                .get_or_insert_default()
+                .entry(key.to_owned())
+                .or_default();
+            let mut cluster = settings::require_document(text.as_bytes(), name)?;
+            let names = items(&cluster["apiServer"]["certSANs"])
+                .map(to_text)
+                .chain(self.list_names());
+            let new = json!({ "controlPlaneEndpoint": format_address(&self.new), "apiServer": { "certSANs": BTreeSet::from_iter(names) } });
+            settings::merge_over(&mut cluster, &new);
+            *text = settings::format_document(&cluster, false);
+            Ok(())
+        };
+        edit(&self.kube, name, write).await.map(|()| String::new())
+    }
+}

@@ -1,0 +1,215 @@
+//! A part of `apply`: all clients on the nodes get the inventory's API endpoint.
+//!
+//! The certificates get its name first. kubeadm's configuration is written last, so until then `apply` sees work to do.
+
+mod config_maps;
+mod nodes;
+mod old_address;
+
+use crate::engine::fan_out::try_join_hosts;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::api_route::declared_endpoint::{ServerAddress, compare_endpoint, parse_endpoint};
+use crate::facts::api_route::{cluster_endpoint, names_of};
+use crate::facts::machine::read_machine;
+use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use crate::facts::urls::{host_and_port, url_host};
+use crate::facts::{control_plane, node};
+use crate::steps::lock_cluster;
+use kopsrun_cluster::kube::KubeClient;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "change-endpoint";
+
+/// The inventory says it all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndpointOptions {}
+
+/// What the steps share.
+pub(crate) struct EndpointContext {
+    cx: RunContext,
+    kube: KubeClient,
+    spec: ClusterSpec,
+    new: ServerAddress,
+    former: BTreeSet<ServerAddress>,
+    /// From hosts to their names in Kubernetes.
+    nodes: BTreeMap<String, String>,
+    /// The control-plane hosts that are nodes, each with the port of its API server.
+    planes: BTreeMap<String, u16>,
+    proof: OnceLock<String>,
+}
+
+fn format_address((host, port): &ServerAddress) -> String {
+    format!("{}:{port}", url_host(host))
+}
+
+impl EndpointContext {
+    fn is_plane_address(&self, host: &str, (address, port): &ServerAddress) -> bool {
+        self.planes.get(host) == Some(port) && names_of(&self.cx.site, host).contains(address)
+    }
+
+    fn list_workers(&self) -> Vec<String> {
+        self.nodes
+            .keys()
+            .filter(|host| !self.planes.contains_key(*host))
+            .cloned()
+            .collect()
+    }
+
+    /// For the certificates. `admin.conf` may need the loopback address.
+    fn list_names(&self) -> Vec<String> {
+        let address = match &self.spec.endpoint {
+            ApiEndpoint::External { address, .. } => address.clone(),
+            ApiEndpoint::LocalBalancer { .. } => None,
+        };
+        let names = [self.new.0.clone(), "127.0.0.1".to_owned()]
+            .into_iter()
+            .chain(address);
+        Vec::from_iter(BTreeSet::from_iter(names))
+    }
+}
+
+impl Operation for EndpointOptions {
+    type Facts = (Arc<EndpointContext>, Vec<String>);
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        true
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (site, spec) = (&cx.site, ClusterSpec::read(&cx.site)?);
+        let (kube, wanted) = (node::open(site).await?, spec.endpoint.host_and_port());
+        lock_cluster(cx).await?;
+        let Some(mut drift) = compare_endpoint(site, &kube, &spec).await? else {
+            return Err(
+                OperationReport::done("the cluster has the inventory's API endpoint").into(),
+            );
+        };
+        let new = parse_endpoint(&wanted).filter(|new| format_address(new) == wanted);
+        let new = new.ok_or_else(|| {
+            StepFailure::new(format!(
+                "the inventory's API endpoint {wanted} must be a name or an address, with a port"
+            ))
+        })?;
+        drift.former.extend(
+            cluster_endpoint(&kube)
+                .await?
+                .as_deref()
+                .and_then(host_and_port),
+        );
+        drift.former.remove(&new);
+        let nodes = node::map_all_hosts(site, &kube.nodes().await?)?;
+        let (mut planes, mut served) = (BTreeMap::new(), Vec::new());
+        for host in nodes.keys().filter(|host| spec.is_plane(host)) {
+            let remote = site.host(host).await.map_err(StepFailure::from)?;
+            let machine = read_machine(&remote).await?;
+            let down = || {
+                StepFailure::new(format!("the API server on {host} is not running"))
+                    .hint("see what to do: kopsrun doctor")
+            };
+            planes.insert(
+                host.clone(),
+                control_plane::api_address(&machine).ok_or_else(down)?.1,
+            );
+            served.extend(
+                control_plane::served_certificate(&remote, &machine)
+                    .await
+                    .map(|one| one.der),
+            );
+        }
+        let context = EndpointContext {
+            cx: cx.clone(),
+            kube,
+            spec,
+            new,
+            former: drift.former,
+            nodes,
+            planes,
+            proof: OnceLock::new(),
+        };
+        let files = try_join_hosts(
+            context
+                .nodes
+                .keys()
+                .map(|host| Box::pin(context.check_node(host, &served)))
+                .collect(),
+        )
+        .await?;
+        let mut others = Vec::from_iter(BTreeSet::from_iter(files.concat()));
+        others.extend(context.find_mentions().await?);
+        let mut notes = Vec::from_iter(
+            others
+                .iter()
+                .map(|what| format!("not changed, and has the old address: {what}")),
+        );
+        notes.push(
+            "kubeconfigs outside the cluster and the service account issuer stay as they are"
+                .to_owned(),
+        );
+        Ok((Arc::new(context), notes))
+    }
+
+    fn plan(
+        &self,
+        _: &RunContext,
+        (context, notes): &Self::Facts,
+    ) -> Result<OperationPlan, OperationStop> {
+        let before = [
+            StepDefinition::once("note-endpoints", EndpointContext::note_endpoints)
+                .title("Note that the endpoint changes")
+                .sentence("annotate kubeadm's ConfigMap, so that any later apply finishes or reverts this"),
+            StepDefinition::new("endpoint-names", EndpointContext::check_names, EndpointContext::add_names)
+                .title("Add the endpoint to the certificates")
+                .sentence("each API server keeps its other names, and loads the file without a restart"),
+        ];
+        let after = [
+            StepDefinition::once("endpoint-maps", EndpointContext::update_clients)
+                .title("Move kube-proxy and cluster-info")
+                .sentence("write both ConfigMaps, and restart kube-proxy node by node"),
+            StepDefinition::once("endpoint-unused", EndpointContext::prove_unused)
+                .title("Prove that the old address is unused")
+                .sentence("list the open connections of each node"),
+            StepDefinition::once("endpoint-kubeadm", EndpointContext::update_kubeadm)
+                .title("Update the ConfigMap kubeadm-config")
+                .sentence("write the endpoint where an upgrade and a new node read it"),
+        ];
+        let part = PlanPart::new(
+            notes.clone(),
+            before.map(|step| step.bind_context(context)).into(),
+        )
+        .followed_by(nodes::plan_nodes(context))
+        .followed_by(PlanPart::from_steps(
+            after.map(|step| step.bind_context(context)),
+        ));
+        Ok(OperationPlan::new(
+            format!("Move the API endpoint to {}", format_address(&context.new)),
+            part,
+        ))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        (context, _): &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let (new, proof) = (
+            format_address(&context.new),
+            context.proof.get().cloned().unwrap_or_default(),
+        );
+        let done = OperationReport::done(format!("the API endpoint is {new}; {proof}"));
+        Ok(ended.into_report(
+            cx,
+            done,
+            "nodes that are done use the new endpoint, so keep both",
+        ))
+    }
+}

@@ -1,0 +1,328 @@
+//! The nodes' part: the API servers' certificates, the local load balancers, the kubeconfigs.
+
+use super::{EndpointContext, format_address};
+use crate::engine::fan_out::{join_hosts, try_join_hosts};
+use crate::engine::step::StepDefinition;
+use crate::engine::{PlanPart, StepCheck, StepFailure};
+use crate::facts::api_route::declared_endpoint::ServerAddress;
+use crate::facts::api_route::is_ready;
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::configuration::update::FileUpdate;
+use crate::facts::machine::read_machine;
+use crate::facts::spec::ApiEndpoint;
+use crate::facts::urls::{host_and_port, is_loopback};
+use crate::facts::{control_plane, node};
+use crate::ops::configure::certificate::sign_with_names;
+use crate::steps::create::local_balancer;
+use crate::steps::reconfigure::replace_files::{FileReplacement, check_restarts, split_into_waves};
+use crate::steps::route::move_endpoint::reads_kubeconfig;
+use crate::steps::supervise::START_LIMIT;
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
+use kopsrun_cluster::pki::port_certificate::server_certificate;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+type HostsToMove = (Arc<EndpointContext>, Vec<String>);
+
+/// A kubeconfig in which each server has become what `choose` says. None: that one stays.
+pub(super) fn replace_servers(
+    text: &str,
+    choose: impl Fn(&ServerAddress) -> Option<ServerAddress>,
+) -> String {
+    let replace = |line: &str| {
+        let value = line
+            .trim_start()
+            .strip_prefix("server:")?
+            .split_whitespace()
+            .next()?;
+        let url = value.trim_matches(['"', '\'']);
+        let new = choose(&host_and_port(url)?)?;
+        Some(line.replacen(url, &format!("https://{}", format_address(&new)), 1))
+    };
+    text.split_inclusive('\n')
+        .map(|line| replace(line).unwrap_or_else(|| line.to_owned()))
+        .collect()
+}
+
+pub(super) fn plan_nodes(context: &Arc<EndpointContext>) -> PlanPart {
+    let planes = context
+        .planes
+        .keys()
+        .map(|host| (host.as_str(), host.as_str(), vec![host.clone()]));
+    let workers =
+        Some(("workers", "the workers", context.list_workers())).filter(|all| !all.2.is_empty());
+    PlanPart::from_steps(planes.chain(workers).map(|(id, name, hosts)| {
+        StepDefinition::new(&format!("endpoint-{id}"), check, run)
+            .title(format!("Move the clients on {name}"))
+            .sentence("wait until the new endpoint answers there, write the kubeconfigs, and restart their readers")
+            .bind_context(&Arc::new((Arc::clone(context), hosts)))
+    }))
+}
+
+async fn check((context, hosts): &HostsToMove) -> Result<StepCheck, StepFailure> {
+    let each = hosts.iter().map(async |name| {
+        let host = Box::pin(HostCredentials::read(&context.cx.site, name)).await?;
+        Ok::<_, StepFailure>(
+            !context.list_updates(&host).0.is_empty()
+                || context
+                    .prepare_replacement(&host.remote)
+                    .has_due_restarts()
+                    .await?,
+        )
+    });
+    Ok(StepCheck::done_if(
+        !try_join_hosts(each.collect()).await?.contains(&true),
+        "",
+    ))
+}
+
+async fn run((context, hosts): &HostsToMove) -> Result<(), StepFailure> {
+    for wave in split_into_waves(hosts) {
+        context.cx.check_cancelled()?;
+        let each = wave.iter().map(|host| Box::pin(context.move_node(host)));
+        join_hosts(each.collect())
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+impl EndpointContext {
+    fn prepare_replacement<'a>(&'a self, remote: &'a RemoteHost) -> FileReplacement<'a> {
+        let node = self.nodes.get(&remote.name).map(String::as_str);
+        FileReplacement {
+            cx: &self.cx,
+            remote,
+            name: "endpoint",
+            node,
+            is_cluster_down: false,
+        }
+    }
+
+    /// The kubeconfigs that change, and their readers.
+    fn list_updates(&self, host: &HostCredentials) -> (Vec<FileUpdate>, BTreeSet<ComponentKind>) {
+        let (name, mut updates, mut all_readers) = (&host.remote.name, Vec::new(), BTreeSet::new());
+        let (own_port, of_kubelet) = (
+            self.planes.get(name).copied(),
+            host.find_named(&host.machine.kubelet_kubeconfig()),
+        );
+        for (path, file) in &host.files {
+            let is_of_kubelet = of_kubelet.is_some_and(|(own, _)| own == path);
+            let readers = host
+                .machine
+                .components
+                .iter()
+                .filter(|one| reads_kubeconfig(one, path))
+                .map(|one| one.kind);
+            let readers =
+                BTreeSet::from_iter(readers.chain(is_of_kubelet.then_some(ComponentKind::Kubelet)));
+            let choose = |server: &ServerAddress| {
+                let is_own = self.is_plane_address(name, server)
+                    || is_loopback(&server.0) && own_port == Some(server.1);
+                let is_ours = self.former.contains(server)
+                    || self
+                        .planes
+                        .keys()
+                        .any(|plane| self.is_plane_address(plane, server));
+                match own_port {
+                    // As kubeadm has it: during an upgrade, the other API servers may be too old for this node's components.
+                    _ if is_own && !readers.is_empty() => None,
+                    _ if !is_ours && readers.is_empty() => None,
+                    // kopsrun takes the port of the API servers from this file.
+                    Some(port) if path == ADMIN_KUBECONFIG && port != self.new.1 => {
+                        (!is_own).then(|| ("127.0.0.1".to_owned(), port))
+                    }
+                    _ => Some(self.new.clone()),
+                }
+            };
+            if let Ok(text) = str::from_utf8(file.found.bytes.expose())
+                && let Some(update) = FileUpdate::if_needed(
+                    path,
+                    Some(&file.found),
+                    Some(replace_servers(text, choose).as_bytes()),
+                )
+            {
+                updates.push(update);
+                all_readers.extend(readers);
+            }
+        }
+        (updates, all_readers)
+    }
+
+    /// Returns the files of others that have the old address. `served`: the certificates of the API servers.
+    pub(super) async fn check_node(
+        &self,
+        name: &str,
+        served: &[Vec<u8>],
+    ) -> Result<Vec<String>, StepFailure> {
+        let host = HostCredentials::read(&self.cx.site, name).await?;
+        let (remote, new) = (&host.remote, format_address(&self.new));
+        check_restarts(name, &host.machine, &self.list_updates(&host).1)?;
+        self.sign_certificate(&host).await?;
+        let kubeconfig = host.machine.kubelet_kubeconfig();
+        let text = host
+            .find_named(&kubeconfig)
+            .map(|(_, file)| String::from_utf8_lossy(file.found.bytes.expose()));
+        if text
+            .and_then(|text| node::kubeconfig::value(&text, "server"))
+            .is_none()
+        {
+            return Err(StepFailure::new(format!(
+                "{name}: {kubeconfig} has no line that begins with `server:`"
+            )));
+        }
+        match server_certificate(remote, &self.new.0, self.new.1).await {
+            Some(shown) if served.contains(&shown) => {}
+            Some(_) => {
+                return Err(StepFailure::new(format!("{name} finds another certificate at {new} than those of this cluster's API servers"))
+                    .hint("the load balancer must pass TCP through, and not end TLS"));
+            }
+            None if self.find_balancer_image(name).is_some() => {
+                self.list_backends()?;
+                local_balancer::refuse_other_nginx(remote).await?;
+            }
+            None => {
+                return Err(
+                    StepFailure::new(format!("{name} reaches no API server at {new}"))
+                        .hint("set up the load balancer, its name and the firewall first"),
+                );
+            }
+        }
+        let mentions = host.foreign.iter().filter(|(_, file)| {
+            self.mentions_old_address(&String::from_utf8_lossy(file.found.bytes.expose()))
+        });
+        Ok(mentions
+            .map(|(path, _)| format!("the file {path}"))
+            .collect())
+    }
+
+    /// None: the host needs no local load balancer.
+    fn find_balancer_image(&self, host: &str) -> Option<&str> {
+        match &self.spec.endpoint {
+            ApiEndpoint::LocalBalancer { image } if !self.planes.contains_key(host) => Some(image),
+            _ => None,
+        }
+    }
+
+    fn list_backends(&self) -> Result<Vec<String>, StepFailure> {
+        let address = |(host, port): (&String, &u16)| {
+            let why = format!(
+                "the local load balancers need `ip` for {host} in the inventory, and its API server at port {PORT}"
+            );
+            node::address(&self.cx.site, host)
+                .filter(|_| *port == PORT)
+                .ok_or_else(|| StepFailure::new(why))
+        };
+        self.planes.iter().map(address).collect()
+    }
+
+    fn has_names(&self, certificate: Option<CertificateInfo>) -> bool {
+        certificate.is_some_and(|info| self.list_names().iter().all(|name| info.covers_host(name)))
+    }
+
+    /// None: the host has no API server, or its file has the names. Nothing is written.
+    async fn sign_certificate(
+        &self,
+        host: &HostCredentials,
+    ) -> Result<Option<FileUpdate>, StepFailure> {
+        let file = host
+            .find_by_flag(ComponentKind::ApiServer, "tls-cert-file")
+            .filter(|_| self.planes.contains_key(&host.remote.name));
+        match file
+            .filter(|(_, file)| !self.has_names(CertificateInfo::read(file.found.bytes.expose())))
+        {
+            Some((path, _)) => sign_with_names(&host.remote, path, &self.list_names())
+                .await
+                .map(Some),
+            None => Ok(None),
+        }
+    }
+
+    pub(super) async fn check_names(&self) -> Result<StepCheck, StepFailure> {
+        for host in self.planes.keys() {
+            let remote = self.cx.site.host(host).await?;
+            let served =
+                control_plane::served_certificate(&remote, &read_machine(&remote).await?).await;
+            if !self.has_names(served.and_then(|one| CertificateInfo::der(&one.der))) {
+                return Ok(StepCheck::Needed);
+            }
+        }
+        Ok(StepCheck::Done(format!(
+            "all API servers show {}",
+            self.new.0
+        )))
+    }
+
+    pub(super) async fn add_names(&self) -> Result<(), StepFailure> {
+        for name in self.planes.keys() {
+            let host = Box::pin(HostCredentials::read(&self.cx.site, name)).await?;
+            if let Some(update) = self.sign_certificate(&host).await? {
+                self.prepare_replacement(&host.remote)
+                    .run(&[update], BTreeSet::new())
+                    .await?;
+            }
+        }
+        let look = async || {
+            Ok((self.check_names().await? != StepCheck::Needed)
+                .then_some(())
+                .ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new("an API server has not loaded its new certificate")
+                .hint("see which, and restart it: kopsrun certs list")
+        };
+        self.cx
+            .wait()
+            .until(
+                "the new certificates",
+                (Duration::from_secs(1), Duration::from_secs(120)),
+                look,
+                late,
+            )
+            .await
+    }
+
+    async fn move_node(&self, name: &str) -> Result<(), StepFailure> {
+        let host = HostCredentials::read(&self.cx.site, name).await?;
+        let (remote, new) = (&host.remote, format_address(&self.new));
+        if let Some(image) = self.find_balancer_image(name)
+            && !is_ready(remote, &self.new.0, self.new.1).await
+        {
+            local_balancer::write_files(remote, image, &self.list_backends()?).await?;
+        }
+        let look = async || {
+            Ok(is_ready(remote, &self.new.0, self.new.1)
+                .await
+                .then_some(())
+                .ok_or_else(String::new))
+        };
+        let late = |_| {
+            let hints = self
+                .find_balancer_image(name)
+                .map(|image| format!("check that the node can pull {image}"));
+            StepFailure {
+                message: format!("{name} reaches no ready API server at {new}"),
+                hints: Vec::from_iter(hints),
+            }
+        };
+        self.cx
+            .wait()
+            .until(
+                &format!("{new} to answer on {name}"),
+                (Duration::from_secs(1), START_LIMIT),
+                look,
+                late,
+            )
+            .await?;
+        let (updates, readers) = self.list_updates(&host);
+        self.prepare_replacement(remote)
+            .run(&updates, readers)
+            .await
+    }
+}

@@ -1,0 +1,136 @@
+//! Who else has the old address in its settings, and who is still connected to it.
+
+use super::{EndpointContext, format_address};
+use crate::engine::StepFailure;
+use crate::engine::fan_out::try_join_hosts;
+use crate::facts::settings::to_text;
+use crate::facts::urls::is_loopback;
+use crate::wording::list_some;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::quote;
+use serde_json::Value as Json;
+use std::collections::BTreeSet;
+
+const WITH_SETTINGS: [(&str, &str); 4] = [
+    ("ConfigMap", "/api/v1/configmaps"),
+    ("DaemonSet", "/apis/apps/v1/daemonsets"),
+    ("Deployment", "/apis/apps/v1/deployments"),
+    ("StatefulSet", "/apis/apps/v1/statefulsets"),
+];
+const REWRITTEN: [&str; 3] = [
+    "kube-system/kubeadm-config",
+    "kube-system/kube-proxy",
+    "kube-public/cluster-info",
+];
+/// Prints the programs with a connection to `$old`, or `?` where that can't be told.
+const LIST_CLIENTS: &str = r#"resolve() { getent ahosts "$1" | cut -d' ' -f1 | sort -u; }
+command -v ss >/dev/null || { echo '?'; exit 0; }
+for address in $(resolve "$old"); do
+  if [ $old_port = $new_port ] && resolve "$new" | grep -qxF "$address"; then echo '?'; continue; fi
+  case $address in *:*) address="[$address]" ;; esac
+  ss -Htnp state established dst "$address:$old_port" | sed -n 's/.*users:(("\([^"]*\)".*/\1/p'
+done"#;
+
+impl EndpointContext {
+    pub(super) fn mentions_old_address(&self, text: &str) -> bool {
+        let is_part = |letter: char| letter.is_ascii_alphanumeric() || ".-".contains(letter);
+        let mut hosts = self
+            .former
+            .iter()
+            .map(|(host, _)| host)
+            .filter(|host| !is_loopback(host));
+        hosts.any(|host| {
+            text.match_indices(host).any(|(at, _)| {
+                !text[..at].ends_with(is_part) && !text[at + host.len()..].starts_with(is_part)
+            })
+        })
+    }
+
+    /// Such as Cilium's `KUBERNETES_SERVICE_HOST`.
+    pub(super) async fn find_mentions(&self) -> Result<Vec<String>, StepFailure> {
+        let mut found = Vec::new();
+        for (kind, path) in WITH_SETTINGS {
+            let visit = |object: Json| {
+                let name = ["namespace", "name"]
+                    .map(|key| to_text(&object["metadata"][key]))
+                    .join("/");
+                let settings = format!("{}{}", object["data"], object["spec"]["template"]["spec"]);
+                if self.mentions_old_address(&settings)
+                    && !(kind == "ConfigMap" && REWRITTEN.contains(&name.as_str()))
+                {
+                    found.push(format!("the {kind} {name}"));
+                }
+            };
+            self.kube.for_each_object(path, visit).await?;
+        }
+        Ok(found)
+    }
+
+    async fn list_clients(&self, host: &str) -> Result<BTreeSet<String>, StepFailure> {
+        let (remote, mut programs) = (self.cx.site.host(host).await?, BTreeSet::new());
+        for old in &self.former {
+            // A control-plane node keeps talking to its own API server, and balancers to all of them.
+            if self.is_plane_address(host, old)
+                || is_loopback(&old.0) && self.planes.contains_key(host)
+            {
+                continue;
+            }
+            let is_backend = self
+                .planes
+                .keys()
+                .any(|plane| self.is_plane_address(plane, old));
+            let (old_host, new_host) = (quote(&old.0), quote(&self.new.0));
+            let script = format!(
+                "old={old_host} old_port={} new={new_host} new_port={}\n{LIST_CLIENTS}",
+                old.1, self.new.1
+            );
+            let found = remote.script(&script).await?;
+            programs.extend(
+                found
+                    .lines()
+                    .filter(|name| !(is_backend && ["nginx", "haproxy"].contains(name)))
+                    .map(str::to_owned),
+            );
+        }
+        Ok(programs)
+    }
+
+    pub(super) async fn prove_unused(&self) -> Result<String, StepFailure> {
+        let old = list_some(self.former.iter().map(format_address));
+        let all = try_join_hosts(
+            self.nodes
+                .keys()
+                .map(|host| self.list_clients(host))
+                .collect(),
+        )
+        .await?;
+        let (mut others, mut unknown) = (Vec::new(), Vec::new());
+        for (host, programs) in self.nodes.keys().zip(all) {
+            for program in programs {
+                // The kernel keeps 15 characters of a name.
+                if ComponentKind::ALL
+                    .iter()
+                    .any(|kind| format!("{:.15}", kind.program()) == program)
+                {
+                    return Err(StepFailure::new(format!(
+                        "{program} on {host} is still connected to {old}"
+                    ))
+                    .hint("look for that address in its flags, such as --master"));
+                } else if program == "?" {
+                    unknown.push(host);
+                } else {
+                    others.push(format!("{program} on {host}"));
+                }
+            }
+        }
+        let result = match (others.is_empty(), unknown.is_empty()) {
+            (false, _) => format!("KEEP {old}: it is still used by {}", list_some(&others)),
+            (true, false) => format!(
+                "the use of {old} can't be checked on {}",
+                list_some(&unknown)
+            ),
+            (true, true) => format!("no client in the nodes' own network is connected to {old}"),
+        };
+        Ok(self.proof.get_or_init(|| result).clone())
+    }
+}

@@ -1,0 +1,47 @@
+//! Data from before a rotation name the old CAs. With those, no node could join, and some ports would accept old certificates again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepFailure, groups, host_files};
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::ops::restore_etcd::restore_context::RestoreContext;
+use crate::steps::publish_trust::publish_authorities;
+use kopsrun_backup::fingerprint::{history_path, parse_history};
+use kopsrun_cluster::machine::ComponentKind::ApiServer;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    StepDefinition::once("authorities", run)
+        .title("Publish the CAs in the cluster")
+        .sentence("if the hosts' CAs are newer than the backup, write them to the ConfigMaps")
+}
+
+async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
+    let (site, remotes) = (&restore.cx.site, restore.all_remotes());
+    let (mut retired, mut has_kubernetes) = (Vec::new(), false);
+    for remote in remotes
+        .iter()
+        .filter(|remote| groups::control_plane_hosts(site).contains(&remote.name))
+    {
+        let host = Box::pin(HostCredentials::read(site, &remote.name)).await?;
+        for (path, bundle) in ["client-ca-file", "requestheader-client-ca-file"]
+            .iter()
+            .filter_map(|flag| host.find_by_flag(ApiServer, flag))
+        {
+            let files = host_files::files(remote, &[&history_path(path)]).await?;
+            let history = files
+                .values()
+                .flat_map(|file| parse_history(file.bytes.expose()));
+            retired.extend(
+                history.filter(|key| bundle.blocks().all(|block| block.key_hash() != *key)),
+            );
+            has_kubernetes = true;
+        }
+    }
+    if !has_kubernetes {
+        return Ok("there is no API server".to_owned());
+    }
+    match publish_authorities(&restore.cx, |block| retired.contains(&block.key_hash())).await {
+        // Without a rotation, it must not hold up the restore.
+        Err(why) if retired.is_empty() => Ok(why.message),
+        published => published.map(|()| String::new()),
+    }
+}

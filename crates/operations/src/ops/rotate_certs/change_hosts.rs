@@ -1,0 +1,232 @@
+//! One phase on one control-plane or etcd host, or on all workers.
+
+use super::context::{RotateContext, RotationState};
+use super::leaves::PENDING_KEYS;
+use super::phase::TrustPhase;
+use super::{RotationGoal, signer};
+use crate::engine::fan_out::{join_hosts, try_join_hosts};
+use crate::engine::step::StepDefinition;
+use crate::engine::{PlanPart, StepCheck, StepFailure};
+use crate::facts::certs::credential_file::{PemBlock, format_sections};
+use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
+use crate::facts::certs::rotation::DIRECTORY;
+use crate::facts::configuration::update::FileUpdate;
+use crate::facts::etcd::status;
+use crate::steps::reconfigure::replace_files::{FileReplacement, split_into_waves};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::ComponentKind;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+type PhaseOnHosts = (Arc<RotateContext>, TrustPhase, Vec<String>);
+
+pub(super) fn plan_phase(rotation: &Arc<RotateContext>, phase: TrustPhase) -> PlanPart {
+    let (stays, leaves) = rotation.options.goal.name_keys();
+    let (title, what) = match phase {
+        TrustPhase::Trust => (
+            "Trust both keys".to_owned(),
+            format!("add the {stays} keys where the {leaves} ones are trusted"),
+        ),
+        TrustPhase::Sign => (
+            format!("Use the {stays} keys"),
+            "replace all certificates and private keys".to_owned(),
+        ),
+        TrustPhase::Drop => (
+            format!("Drop the {leaves} keys"),
+            format!("remove the {leaves} keys from all files"),
+        ),
+        TrustPhase::Extend => (
+            "Renew the CAs".to_owned(),
+            "replace each copy of the CAs and each expired certificate".to_owned(),
+        ),
+    };
+    let servers = rotation
+        .servers
+        .iter()
+        .map(|host| (host.as_str(), host.as_str(), vec![host.clone()]));
+    let workers = (!rotation.workers.is_empty())
+        .then(|| ("workers", "the workers", rotation.workers.clone()));
+    let is_final = phase == TrustPhase::Drop && rotation.options.goal == RotationGoal::Commit;
+    PlanPart::from_steps(
+        servers
+            .chain(workers)
+            .enumerate()
+            .map(|(index, (id, name, hosts))| {
+                let mut step = StepDefinition::new(
+                    &format!("{}-{id}", rotation.name_phase(phase)),
+                    check,
+                    run,
+                )
+                .title(format!("{title} on {name}"))
+                .sentence(format!("{what}, and restart the components that read them"));
+                step.planned.point_of_no_return = is_final && index == 0;
+                step.bind_context(&Arc::new((Arc::clone(rotation), phase, hosts)))
+            }),
+    )
+}
+
+async fn check((rotation, phase, hosts): &PhaseOnHosts) -> Result<StepCheck, StepFailure> {
+    let each = hosts.iter().map(async |host| {
+        rotation
+            .is_pending(&rotation.read_host(host).await?, *phase)
+            .await
+    });
+    Ok(StepCheck::done_if(
+        !try_join_hosts(each.collect()).await?.contains(&true),
+        "",
+    ))
+}
+
+async fn run((rotation, phase, hosts): &PhaseOnHosts) -> Result<(), StepFailure> {
+    for wave in split_into_waves(hosts) {
+        rotation.cx.check_cancelled()?;
+        rotation.renew_lock().await?;
+        let each = wave
+            .iter()
+            .map(|host| Box::pin(rotation.change_host(host, *phase)));
+        join_hosts(each.collect())
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+    }
+    Ok(())
+}
+
+impl RotateContext {
+    fn name_phase(&self, phase: TrustPhase) -> &'static str {
+        match (phase, self.options.goal == RotationGoal::Back) {
+            (TrustPhase::Trust, false) => "trust",
+            (TrustPhase::Sign, false) => "sign",
+            (TrustPhase::Drop, false) => "drop",
+            (TrustPhase::Trust, true) => "back-trust",
+            (TrustPhase::Sign, true) => "back-sign",
+            (TrustPhase::Drop, true) => "back-drop",
+            (TrustPhase::Extend, _) => "extend",
+        }
+    }
+
+    pub(super) fn prepare_replacement<'a>(
+        &'a self,
+        remote: &'a RemoteHost,
+        phase: TrustPhase,
+    ) -> FileReplacement<'a> {
+        FileReplacement {
+            cx: &self.cx,
+            remote,
+            name: self.name_phase(phase),
+            node: self.nodes.get(&remote.name).map(String::as_str),
+            is_cluster_down: self.is_cluster_down,
+        }
+    }
+
+    /// Moves the cluster lock to a connection with the certificates that the hosts have now.
+    pub(super) async fn renew_lock(&self) -> Result<(), StepFailure> {
+        if self.is_cluster_down {
+            return Ok(());
+        }
+        let etcd = Arc::new(status::open(&self.cx.site).await?.0);
+        self.cx
+            .lock_etcd(&etcd)
+            .await
+            .map(drop)
+            .map_err(|stop| match stop.into_report() {
+                Ok(report) => report.to_failure(),
+                Err(error) => StepFailure::new(error.to_string()),
+            })
+    }
+
+    /// The host's files after the phase, but for its leaves, and who reads those that differ.
+    fn edit_files(
+        &self,
+        host: &HostCredentials,
+        phase: TrustPhase,
+        state: &RotationState,
+    ) -> (CredentialFiles, BTreeSet<ComponentKind>) {
+        let (mut files, mut readers) = (host.files.clone(), BTreeSet::new());
+        files.retain(|path, _| !path.ends_with(signer::SUFFIX));
+        let roles = self.identify_host(&host.remote.name).roles;
+        for change in self.list_changes(state) {
+            let before = files.clone();
+            let key = state
+                .store
+                .find_key(change.successor())
+                .filter(|_| change.may_hold_key(roles));
+            change.edit_files(phase, &mut files, key.map(|key| key.private));
+            if files
+                .iter()
+                .any(|(path, file)| file.sections != before[path].sections)
+            {
+                readers.extend(change.list_readers(phase));
+            }
+        }
+        (files, readers)
+    }
+
+    pub(super) async fn is_pending(
+        &self,
+        host: &HostCredentials,
+        phase: TrustPhase,
+    ) -> Result<bool, StepFailure> {
+        let state = self.state();
+        let (files, readers) = self.edit_files(host, phase, &state);
+        Ok(!readers.is_empty()
+            || !self
+                .list_pending(host, phase, &self.list_changes(&state))
+                .is_empty()
+            || !signer::list_updates(host, &files).await?.is_empty()
+            || self
+                .prepare_replacement(&host.remote, phase)
+                .has_due_restarts()
+                .await?)
+    }
+
+    async fn change_host(&self, name: &str, phase: TrustPhase) -> Result<(), StepFailure> {
+        let (host, state) = (self.read_host(name).await?, self.state());
+        if !self.is_pending(&host, phase).await? {
+            return Ok(());
+        }
+        let (mut files, mut readers) = self.edit_files(&host, phase, &state);
+        let pending = self.list_pending(&host, phase, &self.list_changes(&state));
+        for (leaf, new) in pending
+            .iter()
+            .zip(self.issue_leaves(&host, &pending).await?)
+        {
+            leaf.change.replace_leaf(
+                &mut files,
+                &leaf.old,
+                &new.ok_or_else(|| self.ask_for_certificates(1))?,
+            );
+            readers.extend(leaf.change.list_readers(phase));
+        }
+        let mut changed = Vec::from_iter(
+            files
+                .iter()
+                .filter(|(path, file)| file.sections != host.files[*path].sections),
+        );
+        // Keys first: after a power loss, an old certificate shows that work is left.
+        changed.sort_by_key(|(_, file)| !file.blocks().any(PemBlock::is_private));
+        let mut updates = Vec::from_iter(changed.into_iter().map(|(path, file)| {
+            let content = format_sections(file.found.bytes.expose(), &file.sections);
+            FileUpdate::new(
+                path,
+                Some(&file.found),
+                Some(content.expose().as_slice()).filter(|bytes| !bytes.is_empty()),
+            )
+        }));
+        for update in signer::list_updates(&host, &files).await? {
+            updates.push(update);
+            readers.insert(ComponentKind::ControllerManager);
+        }
+        self.prepare_replacement(&host.remote, phase)
+            .run(&updates, readers)
+            .await?;
+        if matches!(phase, TrustPhase::Sign | TrustPhase::Extend) {
+            let has_record =
+                phase == TrustPhase::Sign && self.servers.iter().any(|server| server == name);
+            host.remote
+                .remove(if has_record { PENDING_KEYS } else { DIRECTORY })
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,81 @@
+//! What the steps of a rotation share.
+
+use super::key_store::KeyStore;
+use super::new_keys::SuppliedAuthority;
+use super::phase::{FileOwner, KeySuccession};
+use super::{RotateCertsOptions, RotationGoal};
+use crate::engine::fan_out::try_join_hosts;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::certs::rotation::RotationRecord;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+pub(super) struct RotationState {
+    pub(super) record: RotationRecord,
+    pub(super) store: KeyStore,
+}
+
+/// It keeps no client of etcd or Kubernetes: their certificates change on the way.
+pub(super) struct RotateContext {
+    pub(super) cx: RunContext,
+    pub(super) options: RotateCertsOptions,
+    pub(super) supplied: Option<SuppliedAuthority>,
+    /// The control-plane and etcd hosts, in their order.
+    pub(super) servers: Vec<String>,
+    pub(super) workers: Vec<String>,
+    /// From hosts to their names in Kubernetes.
+    pub(super) nodes: BTreeMap<String, String>,
+    pub(super) has_kubernetes: bool,
+    /// A CA has expired.
+    pub(super) is_cluster_down: bool,
+    pub(super) state: Mutex<Arc<RotationState>>,
+    /// What the last step has proven.
+    pub(super) proof: OnceLock<String>,
+}
+
+impl RotateContext {
+    pub(super) fn state(&self) -> Arc<RotationState> {
+        Arc::clone(&self.state.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn set_state(&self, state: RotationState) {
+        *self.state.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
+    }
+
+    pub(super) fn list_changes<'a>(&self, state: &'a RotationState) -> Vec<KeySuccession<'a>> {
+        let is_back = self.options.goal == RotationGoal::Back;
+        state
+            .record
+            .keys
+            .iter()
+            .map(|key| KeySuccession { key, is_back })
+            .collect()
+    }
+
+    pub(super) fn list_hosts(&self) -> impl Iterator<Item = &String> {
+        self.servers.iter().chain(&self.workers)
+    }
+
+    pub(super) fn identify_host<'a>(&'a self, host: &'a str) -> FileOwner<'a> {
+        let roles = self.cx.site.roles()(host);
+        FileOwner {
+            names: [host, self.nodes.get(host).map_or(host, String::as_str)],
+            roles,
+        }
+    }
+
+    pub(super) async fn read_host(&self, host: &str) -> Result<HostCredentials, StepFailure> {
+        Box::pin(HostCredentials::read(&self.cx.site, host)).await
+    }
+
+    pub(super) async fn read_servers(&self) -> Result<Vec<HostCredentials>, StepFailure> {
+        try_join_hosts(
+            self.servers
+                .iter()
+                .map(|host| self.read_host(host))
+                .collect(),
+        )
+        .await
+    }
+}

@@ -1,0 +1,213 @@
+//! What still depends on the keys that leave, and is not kopsrun's to change.
+
+use super::context::RotateContext;
+use super::phase::{KeySuccession, TrustPhase};
+use super::tokens::has_token_of;
+use crate::engine::{StepFailure, groups};
+use crate::facts::certs::credential_file::parse_sections;
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::certs::rotation::KeyPurpose;
+use crate::facts::node::api;
+use crate::facts::settings::{items, to_text};
+use crate::wording::list_some;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_safe_types::secret::Secret;
+use serde_json::Value as Json;
+
+const WITH_CREDENTIALS: [(&str, &str); 6] = [
+    (
+        "Secret",
+        "/api/v1/secrets?fieldSelector=type%21%3Dhelm.sh%2Frelease.v1",
+    ),
+    (
+        "ConfigMap",
+        "/api/v1/configmaps?fieldSelector=metadata.name%21%3Dkube-root-ca.crt",
+    ),
+    (
+        "ValidatingWebhookConfiguration",
+        "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations",
+    ),
+    (
+        "MutatingWebhookConfiguration",
+        "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations",
+    ),
+    ("APIService", "/apis/apiregistration.k8s.io/v1/apiservices"),
+    (
+        "CustomResourceDefinition",
+        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+    ),
+];
+const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+
+/// Whether a file or a value has credentials that will be rejected, and a description.
+fn find_dependency(content: &[u8], changes: &[KeySuccession<'_>]) -> Option<(bool, String)> {
+    let sections = parse_sections(content);
+    let each = changes.iter().filter_map(|change| {
+        let (retiring, key) = (change.retiring(), change.key.purposes.first()?.describe());
+        let (is_credential, what) = if sections
+            .iter()
+            .any(|one| one.leaf().is_some_and(|leaf| leaf.is_signed_by(retiring)))
+        {
+            (true, "has a certificate from")
+        } else if retiring.certificate.is_none()
+            && has_token_of(&String::from_utf8_lossy(content), retiring)
+        {
+            (true, "has a token from")
+        } else if sections
+            .iter()
+            .any(|one| one.trusts(retiring) && !one.trusts(change.successor()))
+        {
+            (false, "trusts only")
+        } else {
+            return None;
+        };
+        Some((
+            is_credential,
+            format!(
+                "{what} {}",
+                key.replacen("the", if change.is_back { "the new" } else { "the old" }, 1)
+            ),
+        ))
+    });
+    each.max()
+}
+
+fn list_values(object: &Json) -> impl Iterator<Item = &str> {
+    let spec = &object["spec"];
+    let clients = items(&object["webhooks"])
+        .chain([&spec["conversion"]["webhook"]])
+        .map(|one| &one["clientConfig"]);
+    let data = object["data"]
+        .as_object()
+        .into_iter()
+        .flat_map(|data| data.values());
+    clients
+        .chain([spec])
+        .map(|one| &one["caBundle"])
+        .chain(data)
+        .filter_map(Json::as_str)
+}
+
+fn name_object(object: &Json) -> String {
+    let parts = ["namespace", "name"]
+        .into_iter()
+        .filter_map(|key| object["metadata"][key].as_str());
+    Vec::from_iter(parts).join("/")
+}
+
+impl RotateContext {
+    /// A sentence for each file, and whether the host's pod network depends on it.
+    pub(super) fn list_host_dependents(&self, host: &HostCredentials) -> Vec<(bool, String)> {
+        let (state, mut found) = (self.state(), Vec::new());
+        let changes = self.list_changes(&state);
+        for change in &changes {
+            for leaf in change.list_outdated(
+                TrustPhase::Sign,
+                &host.files,
+                self.identify_host(&host.remote.name),
+            ) {
+                found.extend(
+                    leaf.key
+                        .err()
+                        .map(|why| (false, format!("{} keeps its certificate, {why}", leaf.path))),
+                );
+            }
+            if let Some((path, _)) = host
+                .find_by_flag(ComponentKind::ApiServer, "oidc-ca-file")
+                .filter(|(_, file)| file.trusts(change.retiring()))
+            {
+                found.push((false, format!("--oidc-ca-file is {path}, so the identity provider needs a certificate from the CA that stays")));
+            }
+        }
+        for (path, file) in &host.foreign {
+            let dependency = find_dependency(file.found.bytes.expose(), &changes);
+            found.extend(dependency.map(|(is_credential, text)| {
+                (
+                    is_credential && path.starts_with("/etc/"),
+                    format!("{path} {text}"),
+                )
+            }));
+        }
+        found
+    }
+
+    /// Only names leave this function.
+    pub(super) async fn list_cluster_dependents(
+        &self,
+        kube: &KubeClient,
+    ) -> Result<Vec<String>, StepFailure> {
+        let state = self.state();
+        let (changes, mut notes, mut recent) = (self.list_changes(&state), Vec::new(), Vec::new());
+        let is_recent = |object: &Json| {
+            to_text(&object["metadata"]["creationTimestamp"])
+                .parse()
+                .is_ok_and(|made: Timestamp| made >= state.record.began)
+        };
+        for (kind, path) in WITH_CREDENTIALS {
+            let visit = |object: Json| {
+                let decode = |value: &str| {
+                    Secret::new(STANDARD.decode(value).unwrap_or_else(|_| value.into()))
+                };
+                let found = list_values(&object)
+                    .filter_map(|value| find_dependency(decode(value).expose(), &changes))
+                    .max();
+                notes.extend(
+                    found.map(|(_, text)| format!("the {kind} {} {text}", name_object(&object))),
+                );
+                if object["type"] == "kubernetes.io/service-account-token" && is_recent(&object) {
+                    recent.push(format!("the token Secret {}", name_object(&object)));
+                }
+            };
+            kube.for_each_object(path, visit).await?;
+        }
+        let visit = |request: Json| {
+            if is_recent(&request) && !request["status"]["certificate"].is_null() {
+                recent.push(format!(
+                    "the certificate {} for {}",
+                    name_object(&request),
+                    request["spec"]["username"]
+                ));
+            }
+        };
+        kube.for_each_object(SIGNING_REQUESTS, visit).await?;
+        notes.extend(
+            recent
+                .iter()
+                .map(|what| format!("issued during the rotation, so it may stay valid: {what}")),
+        );
+        if state.record.find_key(KeyPurpose::ServiceAccount).is_some() {
+            notes.extend(self.find_stale_token_use().await);
+        }
+        Ok(notes)
+    }
+
+    async fn find_stale_token_use(&self) -> Option<String> {
+        let mut hosts = Vec::new();
+        for host in groups::control_plane_hosts(&self.cx.site) {
+            let metrics = async {
+                api::plane(&self.cx.site, &host)
+                    .await
+                    .ok()?
+                    .metrics()
+                    .await
+                    .ok()
+            }
+            .await
+            .unwrap_or_default();
+            let count = metrics
+                .lines()
+                .find_map(|line| line.strip_prefix("serviceaccount_stale_tokens_total "));
+            hosts.extend(count.filter(|count| *count != "0").map(|_| host));
+        }
+        (!hosts.is_empty()).then(|| {
+            format!(
+                "some pods never read their token again, and need a restart: an audit log on {} names them under authentication.k8s.io/stale-token",
+                list_some(&hosts)
+            )
+        })
+    }
+}

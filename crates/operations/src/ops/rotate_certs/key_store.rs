@@ -1,0 +1,217 @@
+//! The record of a rotation and its private keys, on the hosts. A private key lies only where the old one did.
+
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{RunContext, StepFailure, host_files};
+use crate::facts::certs::credential_file::PemBlock;
+use crate::facts::certs::host_credentials::{
+    CredentialFile, CredentialFiles, HostCredentials, find_private_key,
+};
+use crate::facts::certs::rotation::{DIRECTORY, RECORD, RotationRecord};
+use crate::steps::credentials;
+use crate::tools::sign_certs;
+use futures::future::try_join_all;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use rcgen::{KeyPair, PublicKeyData};
+use serde_json::json;
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
+use x509_parser::public_key::PublicKey;
+
+/// The files of each control-plane and etcd host in which private keys are looked for.
+#[derive(Clone, Default)]
+pub(super) struct KeyStore(Vec<(RemoteHost, CredentialFiles)>);
+
+pub(super) struct KeyOnHost<'a> {
+    pub(super) remote: &'a RemoteHost,
+    pub(super) path: &'a str,
+    pub(super) private: &'a PemBlock,
+}
+
+impl KeyStore {
+    pub(super) async fn read(servers: &[HostCredentials]) -> Result<Self, StepFailure> {
+        let each = servers.iter().map(async |host| {
+            let files = host_files::files(&host.remote, &[DIRECTORY])
+                .await?
+                .into_iter();
+            Ok::<_, StepFailure>((
+                host.remote.clone(),
+                files
+                    .map(|(path, file)| (path, CredentialFile::parse(file)))
+                    .collect(),
+            ))
+        });
+        try_join_all(each).await.map(Self)
+    }
+
+    /// The keys that are in use. A rotation replaces those files.
+    pub(super) fn from_live_files(servers: &[HostCredentials]) -> Self {
+        Self(
+            servers
+                .iter()
+                .map(|host| (host.remote.clone(), host.files.clone()))
+                .collect(),
+        )
+    }
+
+    /// # Errors
+    /// A record is damaged, or two hosts have different ones.
+    pub(super) fn parse_record(&self) -> Result<Option<RotationRecord>, StepFailure> {
+        let mut first: Option<(&str, RotationRecord)> = None;
+        for (remote, files) in &self.0 {
+            let (host, Some(file)) = (&remote.name, files.get(RECORD)) else {
+                continue;
+            };
+            let record: RotationRecord = serde_json::from_slice(file.found.bytes.expose())
+                .map_err(|error| {
+                    StepFailure::new(format!("{host}: {RECORD} can't be read: {error}"))
+                        .hint("copy it from another control-plane or etcd host")
+                })?;
+            let (other, known) = first.get_or_insert_with(|| (host, record.clone()));
+            if *known != record {
+                let why = format!(
+                    "{other} has a rotation of {:.0}, and {host} one of {:.0}",
+                    known.began, record.began
+                );
+                return Err(StepFailure::new(why).hint(format!(
+                    "remove {DIRECTORY} from the host with the older one"
+                )));
+            }
+        }
+        Ok(first.map(|(_, record)| record))
+    }
+
+    pub(super) fn has_record_everywhere(&self) -> bool {
+        self.0.iter().all(|(_, files)| files.contains_key(RECORD))
+    }
+
+    /// Those with the most keys last.
+    pub(super) fn list_hosts(&self) -> Vec<&RemoteHost> {
+        let mut hosts = Vec::from_iter(&self.0);
+        hosts.sort_by_key(|(_, files)| files.len());
+        hosts.into_iter().map(|(remote, _)| remote).collect()
+    }
+
+    pub(super) fn find_key(&self, public: &PemBlock) -> Option<KeyOnHost<'_>> {
+        self.0.iter().find_map(|(remote, files)| {
+            let (path, private) = find_private_key(files, public)?;
+            Some(KeyOnHost {
+                remote,
+                path,
+                private,
+            })
+        })
+    }
+
+    /// A valid client certificate of this CA, and its key.
+    pub(super) fn find_client(&self, authority: &PemBlock) -> Option<[&PemBlock; 2]> {
+        let blocks = self
+            .0
+            .iter()
+            .flat_map(|(_, files)| files.values())
+            .flat_map(CredentialFile::blocks);
+        let is_usable =
+            |leaf: &IssuedCertificate| leaf.tls_usages()[1] && leaf.not_after > Timestamp::now();
+        let mut leaves = blocks.filter(|block| {
+            block.as_leaf().is_some_and(is_usable) && block.is_signed_by(authority)
+        });
+        leaves.find_map(|leaf| Some([leaf, self.find_key(leaf)?.private]))
+    }
+
+    /// A certificate like `template` for `public_key`.
+    pub(super) async fn issue_certificate(
+        &self,
+        authority: &PemBlock,
+        (template, public_key): (&IssuedCertificate, &[u8]),
+        end: Timestamp,
+    ) -> Result<PemBlock, StepFailure> {
+        let (Some(issuer), Some(key)) = (&authority.certificate, self.find_key(authority)) else {
+            return Err(StepFailure::new(format!(
+                "no host has the private key of the CA that has to sign '{}'",
+                template.subject
+            )));
+        };
+        let validity = [Timestamp::now() - credentials::SKEW, end];
+        let unsigned = template
+            .rekey(issuer, public_key, validity)
+            .map_err(StepFailure::new)?;
+        Ok(sign_certs::sign(key.remote, key.path, &unsigned, issuer)
+            .await?
+            .into())
+    }
+}
+
+/// Only root can read it.
+pub(super) async fn write_private(
+    remote: &RemoteHost,
+    path: &str,
+    content: &str,
+) -> Result<(), StepFailure> {
+    remote.make_directories(&[DIRECTORY], "700").await?;
+    remote
+        .write(path, content.as_bytes(), ["0600", "0", "0"], false)
+        .await?;
+    Ok(())
+}
+
+pub(super) fn add_days(days: i64) -> Timestamp {
+    Timestamp::now() + SignedDuration::from_hours(24 * days.clamp(1, 36_500))
+}
+
+pub(super) struct NewKey {
+    pub(super) pair: KeyPair,
+    pub(super) private: PemBlock,
+    pub(super) public: PemBlock,
+}
+
+impl NewKey {
+    pub(super) fn from_pair(pair: KeyPair) -> Self {
+        Self {
+            private: PemBlock::new("PRIVATE KEY", pair.serialize_der()),
+            public: PemBlock::new("PUBLIC KEY", pair.subject_public_key_info()),
+            pair,
+        }
+    }
+}
+
+/// openssl's algorithm and option for a key like this one: a cluster's cipher suites may allow no other.
+fn choose_key_type(like: &PemBlock) -> [&'static str; 2] {
+    let info = SubjectPublicKeyInfo::from_der(&like.public_key).ok();
+    match info.as_ref().and_then(|(_, info)| info.parsed().ok()) {
+        Some(PublicKey::RSA(key)) if key.key_size() > 3072 => ["RSA", "rsa_keygen_bits:4096"],
+        Some(PublicKey::RSA(key)) if key.key_size() > 2048 => ["RSA", "rsa_keygen_bits:3072"],
+        Some(PublicKey::RSA(_)) => ["RSA", "rsa_keygen_bits:2048"],
+        Some(PublicKey::EC(key)) if key.key_size() > 256 => ["EC", "ec_paramgen_curve:P-384"],
+        _ => ["EC", "ec_paramgen_curve:P-256"],
+    }
+}
+
+/// For each path below [`DIRECTORY`], a key of the same type as the other. One that is there stays: a signing request may be out for it.
+pub(super) async fn generate_keys(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    wanted: &[(String, &PemBlock)],
+) -> Result<Vec<NewKey>, StepFailure> {
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let words = wanted
+        .iter()
+        .flat_map(|(path, like)| [path.as_str()].into_iter().chain(choose_key_type(like)));
+    let variables = vars([("certificate_new_keys", json!(Vec::from_iter(words)))]);
+    cx.step_file(credentials::STEP_FILE)
+        .run(&remote.name, "new-keys", variables)
+        .await?;
+    let files = host_files::files(remote, &[DIRECTORY]).await?;
+    let read = |(path, _): &(String, _)| {
+        let pair = files
+            .get(path)
+            .and_then(|file| KeyPair::from_pem(str::from_utf8(file.bytes.expose()).ok()?).ok());
+        let unread = || {
+            StepFailure::new(format!("{}: {path} is no private key", remote.name))
+                .hint("remove that file")
+        };
+        pair.map(NewKey::from_pair).ok_or_else(unread)
+    };
+    wanted.iter().map(read).collect()
+}

@@ -1,0 +1,227 @@
+//! New certificates for one host. Each gets a new key, made on that host: the old one may be the leaked one.
+
+use super::context::RotateContext;
+use super::key_store::{NewKey, generate_keys};
+use super::new_keys::read_pem_file;
+use super::phase::{KeySuccession, OutdatedLeaf, TrustPhase};
+use crate::engine::StepFailure;
+use crate::engine::fan_out::try_join_hosts;
+use crate::facts::certs::credential_file::PemBlock;
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::certs::rotation::DIRECTORY;
+use crate::tools::sign_certs;
+use crate::wording::count_of;
+use constcat::concat;
+use jiff::Timestamp;
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_safe_types::foreign::JoinName;
+use std::path::PathBuf;
+
+/// Has a host's new keys until they are in their places.
+pub(super) const PENDING_KEYS: &str = concat!(DIRECTORY, "/pending");
+
+pub(super) struct PendingLeaf<'a> {
+    pub(super) change: KeySuccession<'a>,
+    pub(super) old: OutdatedLeaf,
+    template: IssuedCertificate,
+}
+
+impl PendingLeaf<'_> {
+    /// Certificates that have one key keep having one.
+    fn key_path(&self) -> String {
+        format!("{PENDING_KEYS}/{:.16}", self.old.block.key_hash())
+    }
+
+    /// Why a certificate that has come back can't take this one's place.
+    fn find_fault(&self, new: &PemBlock, key: &NewKey) -> Option<&'static str> {
+        let (old, Some(issued)) = (&self.template, new.as_leaf()) else {
+            return Some("it is no leaf certificate");
+        };
+        let names = |one: &IssuedCertificate| {
+            CertificateInfo::der(&one.der)
+                .map(|info| info.sans)
+                .unwrap_or_default()
+        };
+        let subject = |one: &IssuedCertificate| {
+            std::collections::BTreeSet::from_iter(
+                one.subject
+                    .split([',', '+'])
+                    .map(|part| part.trim().to_owned()),
+            )
+        };
+        let faults = [
+            (
+                !new.is_signed_by(self.change.successor()),
+                "another CA has signed it",
+            ),
+            (
+                !new.has_same_key(&key.public),
+                "it has another key than the request",
+            ),
+            (
+                subject(issued) != subject(old),
+                "it has another subject than the request",
+            ),
+            (
+                names(old).iter().any(|name| !names(issued).contains(name)),
+                "it lacks an alternative name of the request",
+            ),
+            (
+                old.tls_usages()
+                    .into_iter()
+                    .zip(issued.tls_usages())
+                    .any(|(had, has)| had && !has),
+                "it lacks an extended key usage of the request",
+            ),
+            (
+                !(issued.not_before..issued.not_after).contains(&Timestamp::now()),
+                "it is not valid now",
+            ),
+        ];
+        faults
+            .into_iter()
+            .find_map(|(is_true, fault)| is_true.then_some(fault))
+    }
+}
+
+impl RotateContext {
+    /// Each once, however many files have it.
+    pub(super) fn list_pending<'a>(
+        &self,
+        host: &HostCredentials,
+        phase: TrustPhase,
+        changes: &[KeySuccession<'a>],
+    ) -> Vec<PendingLeaf<'a>> {
+        let mut pending: Vec<PendingLeaf<'a>> = Vec::new();
+        for &change in changes {
+            for old in
+                change.list_outdated(phase, &host.files, self.identify_host(&host.remote.name))
+            {
+                if let Some(template) = old.block.certificate.clone()
+                    && old.key.is_ok()
+                    && pending.iter().all(|known| known.old.block != old.block)
+                {
+                    pending.push(PendingLeaf {
+                        change,
+                        old,
+                        template,
+                    });
+                }
+            }
+        }
+        pending
+    }
+
+    /// For each of `pending`, its successor and the key. None: its signing request was written, and has no answer yet.
+    pub(super) async fn issue_leaves(
+        &self,
+        host: &HostCredentials,
+        pending: &[PendingLeaf<'_>],
+    ) -> Result<Vec<Option<[PemBlock; 2]>>, StepFailure> {
+        let wanted = Vec::from_iter(
+            pending
+                .iter()
+                .map(|leaf| (leaf.key_path(), &leaf.old.block)),
+        );
+        let (keys, state) = (
+            generate_keys(&self.cx, &host.remote, &wanted).await?,
+            self.state(),
+        );
+        let each = pending.iter().zip(&keys).map(async |(leaf, key)| {
+            let (authority, old) = (leaf.change.successor(), &leaf.template);
+            let certificate = match self.locate_request(&host.remote.name, leaf, key) {
+                Some(request) if state.store.find_key(authority).is_none() => {
+                    exchange_request(host, leaf, key, request).await?
+                }
+                _ => {
+                    let last = authority
+                        .certificate
+                        .as_ref()
+                        .map_or(Timestamp::MAX, |one| one.not_after);
+                    let end =
+                        Timestamp::now().checked_add(old.not_after.duration_since(old.not_before));
+                    let end = end.map_or(last, |end| end.min(last));
+                    Some(
+                        state
+                            .store
+                            .issue_certificate(authority, (old, &key.public.public_key), end)
+                            .await?,
+                    )
+                }
+            };
+            Ok(certificate.map(|certificate| [certificate, key.private.clone()]))
+        });
+        try_join_hosts(each.collect()).await
+    }
+
+    fn locate_request(&self, host: &str, leaf: &PendingLeaf<'_>, key: &NewKey) -> Option<PathBuf> {
+        let file = leaf.old.path.rsplit('/').next().unwrap_or_default();
+        let name = format!(
+            "{host:.60}-{file:.60}-{:.4}{:.8}",
+            leaf.template.identity,
+            key.public.key_hash()
+        );
+        let name = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
+        Some(self.options.requests.as_ref()?.entry(format!("{name}.csr")))
+    }
+
+    /// Before anything that runs is changed, all certificates must be back.
+    pub(super) async fn collect_certificates(&self) -> Result<String, StepFailure> {
+        let state = self.state();
+        let changes = self.list_changes(&state);
+        let each = self.list_hosts().map(async |name| {
+            let host = self.read_host(name).await?;
+            self.issue_leaves(&host, &self.list_pending(&host, TrustPhase::Sign, &changes))
+                .await
+        });
+        let all = try_join_hosts(each.collect()).await?.concat();
+        match all.iter().filter(|one| one.is_none()).count() {
+            0 => Ok(format!("{} checked", count_of(all.len(), "certificate"))),
+            missing => Err(self.ask_for_certificates(missing)),
+        }
+    }
+
+    pub(super) fn ask_for_certificates(&self, count: usize) -> StepFailure {
+        let directory = self.options.requests.clone().unwrap_or_default();
+        StepFailure::new(format!("the CA has to sign {} in {}", count_of(count, "request"), directory.display()))
+            .hint("save the certificate for each NAME.csr beside it as NAME.crt, with the request's extensions")
+    }
+}
+
+async fn exchange_request(
+    host: &HostCredentials,
+    leaf: &PendingLeaf<'_>,
+    key: &NewKey,
+    request: PathBuf,
+) -> Result<Option<PemBlock>, StepFailure> {
+    let answer = request.with_extension("crt");
+    if answer.exists() {
+        let certificate = read_pem_file(&answer)?.into_iter().next();
+        return match certificate
+            .as_ref()
+            .map_or(Some("it has no PEM text"), |new| leaf.find_fault(new, key))
+        {
+            Some(fault) => Err(StepFailure::new(format!(
+                "{} can't be used: {fault}",
+                answer.display()
+            ))),
+            None => Ok(certificate),
+        };
+    }
+    let unsigned = leaf
+        .template
+        .signing_request(&key.public.public_key)
+        .map_err(StepFailure::new)?;
+    let signature =
+        sign_certs::sign_bytes(&host.remote, &leaf.key_path(), &unsigned.to_sign).await?;
+    let text = unsigned.finish_request(&signature).unwrap_or_default();
+    let written = request
+        .parent()
+        .map_or(Ok(()), std::fs::create_dir_all)
+        .and_then(|()| std::fs::write(&request, text));
+    written.map_err(|error| {
+        StepFailure::new(format!("{} can't be written: {error}", request.display()))
+    })?;
+    Ok(None)
+}

@@ -1,0 +1,187 @@
+//! `certs rotate` replaces the CAs and the service account key: trust both, sign with the new, drop the old. `certs renew --ca` takes
+//! the same way once, with the same keys.
+//!
+//! The order is that of <https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/>.
+
+mod change_hosts;
+mod collect_facts;
+mod context;
+mod dependents;
+mod find_keys;
+mod key_store;
+mod leaves;
+mod new_keys;
+mod phase;
+mod plan;
+mod preconditions;
+mod prove;
+mod restart_pods;
+mod signer;
+mod tokens;
+
+pub use crate::facts::certs::rotation::KeyPurpose;
+pub(crate) use find_keys::refuse_expired_authority;
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepsEnd, groups};
+use crate::facts::node;
+use crate::steps::rolling::RollingOptions;
+use context::RotateContext;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "certs rotate";
+/// How long a CA lasts, as with kubeadm.
+pub const USUAL_DAYS: i64 = 3650;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RotationGoal {
+    /// The new keys sign, and the old ones are still trusted.
+    #[default]
+    Rotate,
+    /// Only the old keys are left.
+    Back,
+    /// Only the new keys are left.
+    Commit,
+    /// The same CAs last longer.
+    Extend,
+}
+
+impl RotationGoal {
+    /// The adjectives for the keys that stay, and for those that leave.
+    fn name_keys(self) -> (&'static str, &'static str) {
+        if self == Self::Back {
+            ("old", "new")
+        } else {
+            ("new", "old")
+        }
+    }
+}
+
+/// What the operator asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RotateCertsOptions {
+    pub goal: RotationGoal,
+    /// Empty: all keys that the cluster has, or those of the rotation that is under way.
+    pub only: Vec<KeyPurpose>,
+    /// How long new CAs last.
+    pub days: i64,
+    /// Files on the controller with the new CA.
+    pub ca_cert: Option<PathBuf>,
+    pub ca_key: Option<PathBuf>,
+    /// A directory on the controller for signing requests and their certificates.
+    pub requests: Option<PathBuf>,
+    pub restart_pods: bool,
+    /// The backup's age, and the drains of `restart_pods`.
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+pub(crate) struct RotateCertsFindings {
+    rotation: Arc<RotateContext>,
+    notes: Vec<String>,
+    restarts: PlanPart,
+    is_commit_begun: bool,
+}
+
+impl Operation for RotateCertsOptions {
+    type Facts = RotateCertsFindings;
+
+    fn command(&self) -> &'static str {
+        match self.goal {
+            RotationGoal::Extend => "certs renew --ca",
+            _ => COMMAND,
+        }
+    }
+
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        true
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (rotation, servers) = Box::pin(collect_facts::read_context(self, cx)).await?;
+        let mut notes = rotation.check_keys(&servers)?;
+        let is_commit_begun = rotation.is_commit_begun(&servers);
+        let is_commit_due = self.goal == RotationGoal::Commit && !is_commit_begun;
+        let mut dependents = Box::pin(rotation.check_hosts(is_commit_due)).await?;
+        if rotation.is_first_run() {
+            Box::pin(rotation.check_health(&servers)).await?;
+        }
+        let (mut restarts, drops_keys) = (
+            PlanPart::default(),
+            matches!(self.goal, RotationGoal::Commit | RotationGoal::Back),
+        );
+        if rotation.has_kubernetes && self.goal != RotationGoal::Extend {
+            let kube = node::open(&cx.site).await?;
+            if drops_keys {
+                dependents.extend(rotation.list_cluster_dependents(&kube).await?);
+            }
+            if self.restart_pods {
+                restarts = restart_pods::plan_restarts(&rotation, &kube).await?;
+            }
+        }
+        if rotation.is_cluster_down {
+            notes.push("a CA has expired, so all hosts are changed first, and health is checked at the end".to_owned());
+        } else if groups::control_plane_hosts(&cx.site).len() == 1
+            || groups::etcd_hosts(&cx.site).len() == 1
+        {
+            notes.push("there is only one control-plane node or etcd member, so the API pauses at each restart".to_owned());
+        }
+        if drops_keys {
+            notes.extend(dependents);
+            let leaves = self.goal.name_keys().1;
+            notes.push(format!("every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster"));
+        }
+        Ok(RotateCertsFindings {
+            rotation: Arc::new(rotation),
+            notes,
+            restarts,
+            is_commit_begun,
+        })
+    }
+
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let title = match self.goal {
+            RotationGoal::Rotate => "Rotate the cluster's keys",
+            RotationGoal::Back => "Go back to the old keys",
+            RotationGoal::Commit => "Drop the old keys for good",
+            RotationGoal::Extend => "Renew the CAs with the same keys",
+        };
+        let steps = plan::plan_steps(&facts.rotation, &facts.restarts, facts.is_commit_begun);
+        Ok(OperationPlan::new(
+            title,
+            PlanPart::from_notes(facts.notes.clone()).followed_by(steps),
+        ))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let has_kubeconfigs = facts
+            .rotation
+            .state()
+            .record
+            .find_key(KeyPurpose::Kubernetes)
+            .is_some();
+        let if_kubernetes = |hint: &str| has_kubeconfigs.then(|| hint.to_owned());
+        let proof = facts.rotation.proof.get().cloned().unwrap_or_default();
+        let done = match self.goal {
+            RotationGoal::Rotate => OperationReport::done("the cluster uses the new keys; THE OLD ONES STILL WORK")
+                .hint("give new credentials to all people and programs outside the cluster")
+                .hint("then see what still needs the old keys: kopsrun certs rotate --commit --plan"),
+            RotationGoal::Back => OperationReport::done(proof),
+            RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back"),
+            RotationGoal::Extend => OperationReport::done("all hosts have the renewed CAs")
+                .hints(if_kubernetes("running pods and kubeconfigs outside the cluster keep the old expiry date: restart or replace them before it"))
+                .hint("back up the new certificates: kopsrun backup certs"),
+        };
+        Ok(ended.into_report(cx, done, "hosts that are done keep the change"))
+    }
+}

@@ -1,0 +1,301 @@
+//! The first step: the new keys are made or taken from the operator, and every control-plane and etcd host learns of them.
+
+use super::context::{RotateContext, RotationState};
+use super::key_store::{KeyStore, NewKey, add_days, generate_keys, write_private};
+use super::phase::KeySuccession;
+use crate::engine::{StepCheck, StepFailure, host_files};
+use crate::facts::certs::credential_file::PemBlock;
+use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
+use crate::facts::certs::rotation::{DIRECTORY, RECORD, RotatedKey, RotationRecord};
+use crate::steps::credentials::SKEW;
+use crate::tools::sign_certs;
+use jiff::Timestamp;
+use kopsrun_backup::fingerprint::{history_path, parse_history};
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_safe_types::secret::Secret;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyUsagePurpose};
+use std::path::Path;
+
+/// `--ca-cert` and `--ca-key`.
+pub(super) struct SuppliedAuthority {
+    pub(super) certificate: PemBlock,
+    pub(super) key: Option<PemBlock>,
+}
+
+pub(super) fn read_pem_file(path: &Path) -> Result<Vec<PemBlock>, StepFailure> {
+    let content = std::fs::read(path)
+        .map_err(|error| StepFailure::new(format!("{} can't be read: {error}", path.display())))?;
+    Ok(PemBlock::parse_all(Secret::new(content).expose()))
+}
+
+impl SuppliedAuthority {
+    pub(super) fn read(certificate: &Path, key: Option<&Path>) -> Result<Self, StepFailure> {
+        let (name, now) = (certificate.display(), Timestamp::now());
+        let first = read_pem_file(certificate)?
+            .into_iter()
+            .find_map(|block| block.certificate);
+        let issued = first.filter(|one| one.ca);
+        let issued = issued.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{name} must begin with the certificate of a CA, in PEM"
+            ))
+        })?;
+        if !(issued.not_before..issued.not_after).contains(&now) {
+            return Err(StepFailure::new(format!(
+                "{name} is valid only from {} until {}",
+                issued.not_before, issued.not_after
+            )));
+        }
+        issued
+            .renewal(&issued, now, now)
+            .map_err(StepFailure::new)?;
+        let certificate = PemBlock::from(issued);
+        let read_key = |path: &Path| {
+            let key = read_pem_file(path)?
+                .into_iter()
+                .find(|block| block.is_private_key_of(&certificate));
+            key.ok_or_else(|| {
+                StepFailure::new(format!(
+                    "{} must have the private key of {name}, in PEM and not encrypted",
+                    path.display()
+                ))
+            })
+        };
+        Ok(Self {
+            key: key.map(read_key).transpose()?,
+            certificate,
+        })
+    }
+}
+
+/// It has another name than the old one, because CAs of old installers have no key identifier by which OpenSSL could tell the two apart.
+fn draft_authority(old: &IssuedCertificate, key: &NewKey) -> Option<IssuedCertificate> {
+    let stem = old.common_name().split('@').next().unwrap_or_default();
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(
+        DnType::CommonName,
+        format!("{stem:.50}@{}", Timestamp::now().as_second()),
+    );
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![
+        KeyUsagePurpose::DigitalSignature,
+        KeyUsagePurpose::KeyCertSign,
+        KeyUsagePurpose::CrlSign,
+    ];
+    IssuedCertificate::der(params.self_signed(&key.pair).ok()?.der())
+}
+
+fn stored_path(public: &PemBlock) -> String {
+    format!("{DIRECTORY}/{:.16}.pem", public.key_hash())
+}
+
+impl RotateContext {
+    /// Gives `key` its successor, and returns the private key of that.
+    async fn make_successor(
+        &self,
+        key: &mut RotatedKey,
+        live: &KeyStore,
+    ) -> Result<Option<PemBlock>, StepFailure> {
+        let private = match (&self.supplied, live.find_key(&key.old)) {
+            (Some(supplied), _) => {
+                key.new = supplied.certificate.clone();
+                supplied.key.clone()
+            }
+            (None, Some(old)) => {
+                // A key that lay there before may have leaked with the old one.
+                let path = format!("{DIRECTORY}/new-{:016x}", rand::random::<u64>());
+                let new = generate_keys(&self.cx, old.remote, &[(path.clone(), &key.old)])
+                    .await?
+                    .remove(0);
+                key.new = new.public.clone();
+                if let Some(certificate) = &key.old.certificate {
+                    let draft = draft_authority(certificate, &new)
+                        .ok_or_else(|| StepFailure::new("the new CA can't be made"))?;
+                    let unsigned = draft
+                        .renewal(&draft, Timestamp::now() - SKEW, add_days(self.options.days))
+                        .map_err(StepFailure::new)?;
+                    key.new = sign_certs::sign(old.remote, &path, &unsigned, &draft)
+                        .await?
+                        .into();
+                }
+                old.remote.remove(&path).await?;
+                Some(new.private)
+            }
+            (None, None) => {
+                return Err(StepFailure::new(format!(
+                    "the private key of {} has disappeared",
+                    key.describe()
+                )));
+            }
+        };
+        if let Some(new) = key
+            .new
+            .certificate
+            .as_ref()
+            .filter(|_| can_cross_sign(key, live))
+        {
+            key.cross = Some(
+                live.issue_certificate(&key.old, (new, &key.new.public_key), new.not_after)
+                    .await?,
+            );
+        }
+        Ok(private)
+    }
+
+    pub(super) async fn check_record(&self) -> Result<StepCheck, StepFailure> {
+        Ok(StepCheck::done_if(
+            self.state().store.has_record_everywhere(),
+            format!("they are in {DIRECTORY}"),
+        ))
+    }
+
+    /// Also for a host that has joined since the rotation began.
+    pub(super) async fn store_keys(&self) -> Result<(), StepFailure> {
+        let (servers, state, roles) = (
+            self.read_servers().await?,
+            self.state(),
+            self.cx.site.roles(),
+        );
+        let (live, mut record) = (KeyStore::from_live_files(&servers), state.record.clone());
+        for key in &mut record.keys {
+            let known = |public| {
+                Some(
+                    state
+                        .store
+                        .find_key(public)
+                        .or_else(|| live.find_key(public))?
+                        .private
+                        .clone(),
+                )
+            };
+            let (old, new) = (key.old.clone(), key.new.clone());
+            let new = if new == old {
+                self.make_successor(key, &live).await?
+            } else {
+                known(&new)
+            };
+            let change = KeySuccession {
+                key,
+                is_back: false,
+            };
+            // Without the old private key, only a certificate that is kept can show later that the CA is dead.
+            let sample = || Some(PemBlock::format_all(live.find_client(&old)?));
+            let old = known(&old).map(|private| PemBlock::format_all([&private]));
+            let is_external = old.is_none();
+            let contents = [
+                (&key.old, old.or_else(sample)),
+                (
+                    &key.new,
+                    new.map(|private| PemBlock::format_all([&private])),
+                ),
+            ];
+            for host in servers
+                .iter()
+                .filter(|host| change.may_hold_key(roles(&host.remote.name)))
+            {
+                let has_key = contents
+                    .iter()
+                    .any(|(public, _)| find_private_key(&host.files, public).is_some());
+                for (public, content) in contents.iter().filter(|_| has_key || is_external) {
+                    if let Some(content) = content {
+                        write_private(&host.remote, &stored_path(public), content.expose()).await?;
+                    }
+                }
+            }
+        }
+        // The records come after all keys: from the first one on, no run makes others.
+        for host in &servers {
+            write_history(host, &record).await?;
+            write_private(
+                &host.remote,
+                RECORD,
+                &format!("{:#}\n", serde_json::json!(record)),
+            )
+            .await?;
+        }
+        self.set_state(RotationState {
+            store: KeyStore::read(&servers).await?,
+            record,
+        });
+        Ok(())
+    }
+}
+
+/// The old CA has its key on a host, and may have a CA below it.
+pub(super) fn can_cross_sign(key: &RotatedKey, live: &KeyStore) -> bool {
+    let may_delegate =
+        |old: &IssuedCertificate| kopsrun_cluster::pki::chain::may_sign(old, true, 1);
+    key.old.certificate.as_ref().is_some_and(may_delegate) && live.find_key(&key.old).is_some()
+}
+
+/// By these files, earlier backup sets and runs still belong to the cluster.
+async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Result<(), StepFailure> {
+    for key in record
+        .keys
+        .iter()
+        .filter(|key| key.old.certificate.is_some())
+    {
+        for path in key
+            .trust_paths
+            .iter()
+            .filter(|path| host.files.contains_key(*path))
+            .map(|path| history_path(path))
+        {
+            let found = host_files::files(&host.remote, &[&path]).await?;
+            let mut history = found
+                .get(&path)
+                .map(|file| parse_history(file.bytes.expose()))
+                .unwrap_or_default();
+            history.extend(
+                [&key.old, &key.new]
+                    .into_iter()
+                    .chain(&key.ancestors)
+                    .map(PemBlock::key_hash),
+            );
+            let text = Vec::from_iter(history).join("\n") + "\n";
+            host.remote
+                .write(&path, text.as_bytes(), ["0644", "0", "0"], false)
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// For `certs renew --ca`: the same CA with a later end. Nothing is written. A copy that lasts nearly as long is that of an
+/// earlier run, and is taken.
+pub(super) async fn extend_authority(
+    key: &mut RotatedKey,
+    servers: &[HostCredentials],
+    days: i64,
+) -> Result<(), StepFailure> {
+    let files = servers
+        .iter()
+        .flat_map(|host| host.files.values())
+        .filter(|file| file.trusts(&key.old));
+    let copies = files
+        .flat_map(|file| file.blocks())
+        .filter(|block| block.has_same_key(&key.old) && block.is_signed_by(block));
+    let latest = copies
+        .filter_map(|block| block.certificate.as_ref())
+        .max_by_key(|one| one.not_after);
+    let live = KeyStore::from_live_files(servers);
+    let (Some(latest), Some(signer)) = (latest, live.find_key(&key.old)) else {
+        return Err(StepFailure::new(format!(
+            "{} is signed by another CA, or no host has its private key",
+            key.describe()
+        ))
+        .hint("to replace it by another CA, see: kopsrun certs rotate --help"));
+    };
+    let nearly = add_days(days) - jiff::SignedDuration::from_hours(days.clamp(1, 36_500));
+    key.new = if latest.not_after > nearly {
+        latest.clone().into()
+    } else {
+        let unsigned = latest
+            .renewal(latest, latest.not_before, add_days(days))
+            .map_err(StepFailure::new)?;
+        sign_certs::sign(signer.remote, signer.path, &unsigned, latest)
+            .await?
+            .into()
+    };
+    Ok(())
+}

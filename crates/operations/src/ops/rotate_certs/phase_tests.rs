@@ -1,0 +1,171 @@
+use super::*;
+use crate::facts::certs::credential_file::{format_sections, parse_sections};
+use crate::facts::certs::host_credentials::CredentialFile;
+use crate::facts::certs::test_pki::{TestCertificate, host_files};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+fn parse_block(pem: &str) -> PemBlock {
+    PemBlock::parse_all(pem.as_bytes()).remove(0)
+}
+
+fn parse_files(files: &[(&str, &str)]) -> CredentialFiles {
+    host_files(files)
+        .into_iter()
+        .map(|(path, file)| (path, CredentialFile::parse(file)))
+        .collect()
+}
+
+fn describe_rotation(old: &TestCertificate, new: &TestCertificate) -> RotatedKey {
+    RotatedKey {
+        purposes: [KeyPurpose::Kubernetes].into(),
+        old: parse_block(&old.pem),
+        new: parse_block(&new.pem),
+        cross: None,
+        ancestors: Vec::new(),
+        trust_paths: ["/ca.crt".to_owned()].into(),
+        client_name: String::new(),
+    }
+}
+
+fn list_names(file: &CredentialFile) -> String {
+    Vec::from_iter(
+        file.blocks()
+            .filter_map(|block| Some(block.certificate.as_ref()?.common_name())),
+    )
+    .join(" ")
+}
+
+#[test]
+fn earlier_phases_change_nothing_and_the_way_back_restores_the_files() {
+    use TrustPhase::{Drop, Sign, Trust};
+    let [old, new, other] =
+        ["old", "new", "other"].map(|name| TestCertificate::authority(name, None));
+    let key = describe_rotation(&old, &new);
+    let forward = [
+        (Trust, "old other new"),
+        (Sign, "new old other"),
+        (Trust, "new old other"),
+    ];
+    let commit = [
+        (Drop, "new other"),
+        (Trust, "new other"),
+        (Sign, "new other"),
+    ];
+    let back = [
+        (Trust, "new old other"),
+        (Sign, "old other new"),
+        (Drop, "old other"),
+    ];
+    for (is_back, rest) in [(false, commit), (true, back)] {
+        let mut files = parse_files(&[
+            ("/ca.crt", &(old.pem.clone() + &other.pem)),
+            ("/ca.key", &old.key),
+            ("/other.crt", &other.pem),
+        ]);
+        let course = forward
+            .map(|step| (false, step))
+            .into_iter()
+            .chain(rest.map(|step| (is_back, step)));
+        for (is_back, (phase, names)) in course {
+            let private = parse_block(if is_back { &old.key } else { &new.key });
+            KeySuccession { key: &key, is_back }.edit_files(phase, &mut files, Some(&private));
+            assert_eq!(list_names(&files["/ca.crt"]), names, "{phase:?}");
+            assert!(
+                find_private_key(&files, &files["/ca.crt"].sections[0].blocks[0]).is_some(),
+                "{phase:?}"
+            );
+            assert_eq!(list_names(&files["/other.crt"]), "other");
+        }
+    }
+}
+
+#[test]
+fn company_root_is_dropped_only_where_a_component_trusts_by_it() {
+    let root = TestCertificate::authority("root", None);
+    let mut key = describe_rotation(
+        &TestCertificate::authority("old", Some(&root)),
+        &TestCertificate::authority("new", None),
+    );
+    key.ancestors.push(parse_block(&root.pem));
+    let mut files = parse_files(&[("/ca.crt", &root.pem), ("/oidc.crt", &root.pem)]);
+    for phase in [TrustPhase::Trust, TrustPhase::Sign, TrustPhase::Drop] {
+        KeySuccession {
+            key: &key,
+            is_back: false,
+        }
+        .edit_files(phase, &mut files, None);
+    }
+    assert_eq!(
+        Vec::from_iter(files.values().map(list_names)),
+        ["new", "root"]
+    );
+}
+
+#[test]
+fn worker_gets_no_successor_for_stolen_credentials() {
+    let old = TestCertificate::authority("old", None);
+    let key = describe_rotation(&old, &TestCertificate::authority("new", None));
+    let [own, admin, other, proxy] = [
+        "system:node:w1",
+        "kubernetes-admin",
+        "system:node:w2",
+        "system:kube-proxy",
+    ]
+    .map(|name| TestCertificate::leaf(name, &old));
+    let whole = |one: &TestCertificate| one.pem.clone() + &one.key;
+    let files = parse_files(&[
+        ("/own", &whole(&own)),
+        ("/admin", &whole(&admin)),
+        ("/other", &whole(&other)),
+        ("/proxy.crt", &proxy.pem),
+        ("/proxy.key", &own.key),
+    ]);
+    let (change, roles) = (
+        KeySuccession {
+            key: &key,
+            is_back: false,
+        },
+        HostRoles {
+            control_plane: false,
+            etcd: false,
+        },
+    );
+    let mut leaves = change.list_outdated(
+        TrustPhase::Sign,
+        &files,
+        FileOwner {
+            names: ["10.0.0.4", "w1"],
+            roles,
+        },
+    );
+    leaves.retain(|leaf| leaf.key.is_ok());
+    assert_eq!(
+        Vec::from_iter(leaves.iter().map(|leaf| &leaf.path)),
+        ["/own"]
+    );
+    assert!(
+        !change.may_hold_key(roles)
+            && !change.may_hold_key(HostRoles {
+                etcd: true,
+                ..roles
+            })
+    );
+}
+
+#[test]
+fn kubeconfig_keeps_all_other_text() {
+    let [old, new] = ["old", "new"].map(|name| TestCertificate::authority(name, None));
+    for form in [
+        "# client-key-data: x\n  certificate-authority-data: CA\n  server: a\n",
+        r#"{"certificate-authority-data":"CA","server":"a"}"#,
+    ] {
+        let [before, after] = [&old, &new].map(|ca| form.replace("CA", &STANDARD.encode(&ca.pem)));
+        let mut sections = parse_sections(before.as_bytes());
+        sections[0].blocks = vec![parse_block(&new.pem)];
+        assert_eq!(
+            format_sections(before.as_bytes(), &sections).expose(),
+            after.as_bytes()
+        );
+    }
+}

@@ -1,0 +1,248 @@
+//! The steps of each goal, in their order.
+
+use super::RotationGoal;
+use super::change_hosts::plan_phase;
+use super::context::RotateContext;
+use super::phase::TrustPhase;
+use crate::engine::fan_out::try_join_hosts;
+use crate::engine::step::StepDefinition;
+use crate::engine::{PlanPart, StepFailure};
+use crate::facts::certs::credential_file::parse_sections;
+use crate::facts::certs::rotation::{DIRECTORY, KeyPurpose};
+use crate::facts::etcd::status;
+use crate::facts::node;
+use crate::facts::settings::to_text;
+use crate::steps::{publish_trust, supervise};
+use crate::tools::backup::safety_set;
+use crate::wording::list_some;
+use kopsrun_cluster::ObservedMember;
+use serde_json::Value as Json;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ROOT_MAPS: &str = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt";
+const TIMES: (Duration, Duration) = (Duration::from_secs(1), supervise::START_LIMIT);
+
+type AfterPhase = (Arc<RotateContext>, TrustPhase);
+
+async fn publish_authorities((rotation, phase): &AfterPhase) -> Result<String, StepFailure> {
+    let state = rotation.state();
+    let changes = rotation.list_changes(&state);
+    let is_retired = |block: &_| {
+        *phase == TrustPhase::Drop && changes.iter().any(|change| change.is_retired(block))
+    };
+    publish_trust::publish_authorities(&rotation.cx, |block| is_retired(block)).await?;
+    let Some(change) = changes
+        .iter()
+        .find(|change| change.key.purposes.contains(&KeyPurpose::Kubernetes))
+    else {
+        return Ok(String::new());
+    };
+    let kube = node::open(&rotation.cx.site).await?;
+    let look = async || {
+        let mut late = Vec::new();
+        let visit = |map: Json| {
+            let sections = parse_sections(to_text(&map["data"]["ca.crt"]).as_bytes());
+            let mut bundles = sections
+                .iter()
+                .filter(|bundle| bundle.trusts(change.retiring()));
+            if bundles.any(|bundle| {
+                *phase == TrustPhase::Drop
+                    || !bundle.blocks.contains(change.successor()) && !change.is_back
+            }) {
+                late.push(to_text(&map["metadata"]["namespace"]));
+            }
+        };
+        kube.for_each_object(ROOT_MAPS, visit).await?;
+        Ok(late
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| list_some(&late)))
+    };
+    let late = |namespaces| {
+        StepFailure::new(format!(
+            "the controller manager has not updated kube-root-ca.crt in {namespaces}"
+        ))
+        .hint("check its log: an admission webhook may reject the change")
+    };
+    rotation
+        .cx
+        .wait()
+        .until("kube-root-ca.crt in all namespaces", TIMES, look, late)
+        .await?;
+    Ok(String::new())
+}
+
+async fn prove_ports((rotation, phase): &AfterPhase) -> Result<String, StepFailure> {
+    rotation.renew_lock().await?;
+    let result = Box::pin(rotation.prove_ports(*phase)).await?;
+    if *phase == TrustPhase::Drop {
+        rotation.proof.get_or_init(|| result.clone());
+    }
+    Ok(result)
+}
+
+impl RotateContext {
+    async fn wait_for_cluster(&self) -> Result<String, StepFailure> {
+        let look = async || {
+            let view = status::etcd(&self.cx.site)
+                .await
+                .map(|etcd| etcd.view)
+                .map_err(|why| why.message);
+            Ok(view.and_then(|view| {
+                view.members
+                    .iter()
+                    .all(ObservedMember::healthy)
+                    .then_some(())
+                    .ok_or("a member is unhealthy".to_owned())
+            }))
+        };
+        let late = |why| {
+            StepFailure::new(format!("etcd is not back: {why}"))
+                .hint("the files are in place; see what else is wrong: kopsrun doctor")
+        };
+        self.cx.wait().until("etcd", TIMES, look, late).await?;
+        let remotes = Vec::from_iter(self.state().store.list_hosts().into_iter().cloned());
+        supervise::start_control_planes(&remotes, self.cx.wait()).await?;
+        Ok("etcd and the control plane are healthy".to_owned())
+    }
+
+    /// Of all hosts: the files of older sets would bring the old keys back to a node.
+    async fn back_up(&self) -> Result<String, StepFailure> {
+        self.renew_lock().await?;
+        Box::pin(safety_set::take_verified(
+            &self.cx,
+            self.list_hosts().cloned().collect(),
+        ))
+        .await
+    }
+
+    async fn remove_record(&self) -> Result<String, StepFailure> {
+        let each = self.workers.iter().map(async |host| {
+            Ok::<_, StepFailure>(self.cx.site.host(host).await?.remove(DIRECTORY).await?)
+        });
+        try_join_hosts(each.collect()).await?;
+        for remote in self.state().store.list_hosts() {
+            remote.remove(DIRECTORY).await?;
+        }
+        Ok(String::new())
+    }
+}
+
+/// `restarts`: the steps of `--restart-pods`.
+pub(super) fn plan_steps(
+    rotation: &Arc<RotateContext>,
+    restarts: &PlanPart,
+    is_commit_begun: bool,
+) -> PlanPart {
+    let (state, goal) = (rotation.state(), rotation.options.goal);
+    let has_tokens = state.record.find_key(KeyPurpose::ServiceAccount).is_some();
+    let has_maps = [KeyPurpose::Kubernetes, KeyPurpose::FrontProxy]
+        .iter()
+        .any(|purpose| state.record.find_key(*purpose).is_some());
+    let (stays, leaves) = goal.name_keys();
+    let when = |is_needed: bool, step: StepDefinition<RotateContext>| {
+        PlanPart::from_steps(is_needed.then(|| step.bind_context(rotation)))
+    };
+    let publish = |id, phase| {
+        let step = StepDefinition::once(id, publish_authorities)
+            .title("Publish the CAs in the cluster")
+            .sentence("write cluster-info and extension-apiserver-authentication, and wait for kube-root-ca.crt");
+        PlanPart::from_steps(
+            has_maps.then(|| step.bind_context(&Arc::new((Arc::clone(rotation), phase)))),
+        )
+    };
+    let prove = |id, phase, title: String| {
+        let step = StepDefinition::once(id, prove_ports)
+            .title(title)
+            .sentence("ask every port of every host with credentials from both keys");
+        PlanPart::from_steps([step.bind_context(&Arc::new((Arc::clone(rotation), phase)))])
+    };
+    let keys = StepDefinition::new(
+        "keys",
+        RotateContext::check_record,
+        RotateContext::store_keys,
+    )
+    .title("Prepare the new keys")
+    .sentence("store them on the hosts that have the old ones; nothing uses them yet");
+    let requests = StepDefinition::once("requests", RotateContext::collect_certificates)
+        .title("Exchange the signing requests")
+        .sentence("write a request for each certificate, and stop until all are signed");
+    let tokens = StepDefinition::new(
+        "tokens",
+        RotateContext::check_tokens,
+        RotateContext::refresh_tokens,
+    )
+    .title("Give all pods new tokens")
+    .sentence(format!(
+        "restart the kubelets that still have tokens of the {leaves} key; pods keep running"
+    ));
+    let readers = StepDefinition::once("token-readers", RotateContext::wait_for_token_readers)
+        .title("Let pods read their new tokens")
+        .sentence("wait until the tokens are a minute old");
+    let network = StepDefinition::once("network", RotateContext::check_network_files)
+        .title("Check the network add-on's credentials")
+        .sentence("stop if its files on the hosts still need the new keys");
+    let health = StepDefinition::once("verify", RotateContext::wait_for_cluster)
+        .title("Verify etcd and the control plane")
+        .sentence("wait until all members are healthy and all API servers are ready");
+    let backup = StepDefinition::once("backup", RotateContext::back_up)
+        .title("Take a new backup and verify it")
+        .sentence("take a set with the certificates and keys of now");
+    let finish = StepDefinition::once("finish", RotateContext::remove_record)
+        .title(format!("Delete the {leaves} private keys"))
+        .sentence(format!("remove {DIRECTORY} from all hosts"));
+    let (requests, tokens) = (
+        when(rotation.options.requests.is_some(), requests),
+        when(has_tokens, tokens),
+    );
+    let [trust, sign, drop] = [TrustPhase::Trust, TrustPhase::Sign, TrustPhase::Drop]
+        .map(|phase| plan_phase(rotation, phase));
+    let [health, backup] = [health, backup].map(|step| when(true, step));
+    let end = PlanPart::concat([
+        &when(has_tokens && !is_commit_begun, readers),
+        &drop,
+        &publish("publish-drop", TrustPhase::Drop),
+        &prove(
+            "prove-drop",
+            TrustPhase::Drop,
+            format!("Prove that the {leaves} keys are dead"),
+        ),
+        restarts,
+        &health,
+        &backup,
+        &when(true, finish),
+    ]);
+    match goal {
+        RotationGoal::Rotate => PlanPart::concat([
+            &when(true, keys),
+            &requests,
+            &trust,
+            &publish("publish-trust", TrustPhase::Trust),
+            &prove(
+                "prove-trust",
+                TrustPhase::Trust,
+                format!("Prove that the {stays} keys are trusted"),
+            ),
+            restarts,
+            &sign,
+            &tokens,
+            &health,
+            &backup,
+        ]),
+        RotationGoal::Back => PlanPart::concat([
+            &requests,
+            &trust,
+            &sign,
+            &tokens,
+            &when(rotation.has_kubernetes, network),
+            &end,
+        ]),
+        RotationGoal::Commit => end,
+        RotationGoal::Extend => PlanPart::concat([
+            &plan_phase(rotation, TrustPhase::Extend),
+            &health,
+            &publish("publish", TrustPhase::Extend),
+        ]),
+    }
+}

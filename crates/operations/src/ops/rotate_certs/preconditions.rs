@@ -1,0 +1,393 @@
+//! What has to hold before the first change, and what the operator has to know.
+
+use super::context::RotateContext;
+use super::find_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
+use super::key_store::KeyStore;
+use super::new_keys::can_cross_sign;
+use super::phase::{KeySuccession, TrustPhase};
+use super::{RotationGoal, signer};
+use crate::engine::fan_out::try_join_hosts;
+use crate::engine::{StepFailure, groups};
+use crate::facts::certs::credential_file::PemBlock;
+use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
+use crate::facts::certs::rotation::{FINISH_HINT, KeyPurpose};
+use crate::facts::etcd::{events, status};
+use crate::facts::machine::refuse_obstacles;
+use crate::facts::{control_plane, node, recent_backup};
+use crate::steps::members;
+use crate::steps::reconfigure::replace_files::check_restarts;
+use crate::wording::list_some;
+use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::machine::ComponentKind;
+use std::collections::BTreeMap;
+
+const CONTINUE_HINT: &str = "finish it first: kopsrun certs rotate";
+
+impl RotateContext {
+    /// No rotation is under way yet.
+    pub(super) fn is_first_run(&self) -> bool {
+        self.options.goal == RotationGoal::Rotate
+            && self
+                .state()
+                .record
+                .keys
+                .iter()
+                .all(|key| key.old == key.new)
+    }
+
+    /// A control-plane or etcd host no longer trusts an old key.
+    pub(super) fn is_commit_begun(&self, servers: &[HostCredentials]) -> bool {
+        self.list_changes(&self.state()).iter().any(|change| {
+            let files = servers
+                .iter()
+                .flat_map(|host| &host.files)
+                .filter(|(path, _)| change.key.trust_paths.contains(*path));
+            let mut sections = files
+                .flat_map(|(path, file)| file.sections.iter().map(move |section| (path, section)));
+            sections.any(|(path, section)| {
+                section.trusts(&change.key.new) && !change.trusts_old(path, section)
+            })
+        })
+    }
+
+    /// The hosts can sign with the key that stays.
+    fn has_successor_key(&self, change: KeySuccession<'_>) -> bool {
+        if self.is_first_run() {
+            return self
+                .supplied
+                .as_ref()
+                .is_none_or(|supplied| supplied.key.is_some());
+        }
+        self.state().store.find_key(change.successor()).is_some()
+    }
+
+    /// Whether the options fit the keys. Returns notes.
+    pub(super) fn check_keys(
+        &self,
+        servers: &[HostCredentials],
+    ) -> Result<Vec<String>, StepFailure> {
+        let (state, live, options) = (
+            self.state(),
+            KeyStore::from_live_files(servers),
+            &self.options,
+        );
+        if options.goal != RotationGoal::Commit && self.is_commit_begun(servers) {
+            return Err(
+                StepFailure::new("the commit has begun, so the old keys can't come back")
+                    .hint("finish it: kopsrun certs rotate --commit"),
+            );
+        }
+        if let Some(supplied) = &self.supplied {
+            let [key] = &state.record.keys[..] else {
+                return Err(StepFailure::new(
+                    "--ca-cert replaces one CA, but several keys are selected",
+                )
+                .hint("name one CA with --only"));
+            };
+            if key.old.certificate.is_none() || supplied.certificate.has_same_key(&key.old) {
+                return Err(StepFailure::new(format!(
+                    "--ca-cert must be another CA than {}",
+                    key.describe()
+                )));
+            }
+            if !self.is_first_run() && !supplied.certificate.has_same_key(&key.new) {
+                return Err(StepFailure::new(
+                    "a rotation to another CA than --ca-cert is under way",
+                )
+                .hint(FINISH_HINT));
+            }
+        }
+        if options.restart_pods && state.record.find_key(KeyPurpose::Kubernetes).is_none() {
+            return Err(StepFailure::new(
+                "--restart-pods is only for a rotation of the Kubernetes CA",
+            ));
+        }
+        let mut notes = Vec::new();
+        for change in self.list_changes(&state) {
+            let (key, name, can_sign) = (
+                change.key,
+                change.key.describe(),
+                self.has_successor_key(change),
+            );
+            if self.is_first_run() && can_sign && live.find_key(&key.old).is_none() {
+                return Err(StepFailure::new(format!("no control-plane or etcd host has the private key of {name}"))
+                    .hint("if CA keys stay outside the cluster, name this CA with --only, and use --ca-cert with --requests"));
+            }
+            if options.goal != RotationGoal::Commit && can_sign == options.requests.is_some() {
+                let need = if can_sign {
+                    "on the hosts, so --requests has no use"
+                } else {
+                    "outside the cluster, so --requests is needed"
+                };
+                return Err(StepFailure::new(format!(
+                    "for {name}, the key that has to sign is {need}"
+                )));
+            }
+            let has_cross = if self.is_first_run() {
+                can_cross_sign(key, &live)
+            } else {
+                key.cross.is_some()
+            };
+            if options.goal == RotationGoal::Rotate && key.old.certificate.is_some() && !has_cross {
+                if key.purposes.contains(&KeyPurpose::Kubernetes) && !options.restart_pods {
+                    return Err(StepFailure::new(format!("{name} can't sign the new CA, so running pods would not trust the API servers"))
+                        .hint("to drain each node once, add: --restart-pods"));
+                }
+                notes.push(format!("{name} can't sign the new CA, so clients outside the cluster need the new one at once"));
+            }
+            notes.push(match (options.goal, &key.new.certificate) {
+                (RotationGoal::Extend, Some(new)) => format!(
+                    "{name} will be valid until {}",
+                    new.not_after.strftime("%F")
+                ),
+                (RotationGoal::Back, _) => format!("{name} comes back"),
+                _ => format!("{name} is replaced"),
+            });
+            let above = key
+                .ancestors
+                .iter()
+                .filter_map(|one| one.certificate.as_ref())
+                .filter(|_| !change.is_back);
+            notes.extend(above.map(|one| {
+                format!(
+                    "'{}', the CA above it, is no longer trusted after the commit",
+                    one.subject
+                )
+            }));
+        }
+        Ok(notes)
+    }
+
+    /// Only for a first run: a later one may be the repair.
+    pub(super) async fn check_health(
+        &self,
+        servers: &[HostCredentials],
+    ) -> Result<(), StepFailure> {
+        let site = &self.cx.site;
+        let view = status::etcd(site).await?.view;
+        let hosts = groups::etcd_hosts(site);
+        let known = Vec::from_iter(
+            hosts
+                .iter()
+                .filter_map(|host| Some(members::of_host(site, &view, host)?.member.id)),
+        );
+        let mut faults = Vec::from_iter(
+            view.members
+                .iter()
+                .filter(|seen| !seen.healthy())
+                .map(|seen| format!("etcd member {} is unhealthy", seen.member.label())),
+        );
+        if let Some(seen) = view
+            .members
+            .iter()
+            .find(|seen| !known.contains(&seen.member.id))
+            .filter(|_| view.members.len() > hosts.len())
+        {
+            faults.push(format!(
+                "etcd member {} is not in the inventory",
+                seen.member.label()
+            ));
+        }
+        if view.members.len() == 2 && self.state().record.find_key(KeyPurpose::Etcd).is_some() {
+            faults
+                .push("etcd has two members, and would lose its quorum at each restart".to_owned());
+        }
+        for host in servers {
+            faults.extend(
+                control_plane::find_fault(&host.remote, &host.machine)
+                    .await
+                    .map(|why| format!("{}: {why}", host.remote.name)),
+            );
+        }
+        if self.has_kubernetes {
+            let nodes = node::open(site).await?.nodes().await?;
+            faults.extend(
+                nodes
+                    .iter()
+                    .filter(|one| !is_ready(one))
+                    .map(|one| format!("the node {} is not Ready", node::name(one))),
+            );
+        }
+        if !faults.is_empty() {
+            return Err(StepFailure::new(format!(
+                "a rotation needs a healthy cluster: {}",
+                list_some(&faults)
+            ))
+            .hint("see what to do: kopsrun doctor"));
+        }
+        if let Some(limit) = self.options.rolling.backup_age {
+            recent_backup::require_recent_backup(site, limit).await?;
+        }
+        Ok(())
+    }
+
+    fn check_leaves(
+        &self,
+        host: &HostCredentials,
+        change: KeySuccession<'_>,
+    ) -> Result<(), String> {
+        let phase = if self.options.goal == RotationGoal::Extend {
+            TrustPhase::Extend
+        } else {
+            TrustPhase::Sign
+        };
+        let token_key = host.find_by_flag(ComponentKind::ApiServer, SIGNING_KEY_FLAG);
+        for leaf in change.list_outdated(phase, &host.files, self.identify_host(&host.remote.name))
+        {
+            let path = &leaf.path;
+            if let Some(why) = leaf.key.err().filter(|_| host.is_used(path)) {
+                return Err(format!("a component uses {path}, {why}"));
+            }
+            if token_key.is_some_and(|(_, file)| {
+                file.blocks().any(|key| key.is_private_key_of(&leaf.block))
+            }) {
+                return Err(format!(
+                    "the key of {path} also signs service account tokens"
+                ));
+            }
+            let mut used = host.files.iter().filter(|(other, _)| host.is_used(other));
+            let shares_key = |one: &PemBlock| {
+                one.has_same_key(&leaf.block) && !one.is_signed_by(change.retiring())
+            };
+            if let Some((other, _)) = used.find(|(_, file)| file.blocks().any(shares_key)) {
+                return Err(format!(
+                    "{path} and {other} have one key, but different CAs"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_host(&self, host: &HostCredentials) -> Result<(), StepFailure> {
+        let (name, state) = (&host.remote.name, self.state());
+        let refusal = |why| StepFailure::new(format!("{name}: {why}"));
+        let mut used = host.files.iter().filter(|(path, _)| host.is_used(path));
+        if let Some((path, _)) = used.find(|(_, file)| {
+            file.sections
+                .iter()
+                .any(|section| section.blocks.is_empty())
+        }) {
+            return Err(refusal(format!(
+                "{path} has a certificate or key that is not base64 on one line"
+            )));
+        }
+        if !host
+            .remote
+            .query(&["sh", "-c", "command -v openssl"])
+            .await?
+            .is_success
+        {
+            return Err(
+                refusal("openssl is missing, and makes the new keys".to_owned())
+                    .hint("install openssl on that host"),
+            );
+        }
+        for change in self.list_changes(&state) {
+            let readers = change.list_readers(TrustPhase::Trust);
+            check_restarts(name, &host.machine, &readers)?;
+            self.check_leaves(host, change).map_err(refusal)?;
+            if readers.contains(&ComponentKind::Etcd) && self.identify_host(name).roles.etcd {
+                check_etcd(host)?;
+            }
+            let signs = |flag: &signer::SignerFlag| {
+                host.files
+                    .get(&flag.path)
+                    .is_some_and(|file| file.trusts(&change.key.old))
+            };
+            if self.is_first_run() && signer::list_signer_flags(host).iter().any(signs) {
+                signer::edit_flags(host, signs)?;
+                if !self.has_successor_key(change)
+                    || find_private_key(&host.files, &change.key.old).is_none()
+                {
+                    return Err(refusal("the controller manager signs certificates, so it needs the private keys of the old and the new CA".to_owned()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what depends on the keys that leave. `is_commit_due`: the first two phases must be done.
+    pub(super) async fn check_hosts(
+        &self,
+        is_commit_due: bool,
+    ) -> Result<Vec<String>, StepFailure> {
+        let each = self.list_hosts().map(async |name| {
+            let host = self.read_host(name).await?;
+            self.check_host(&host).await?;
+            if is_commit_due
+                && (self.is_pending(&host, TrustPhase::Trust).await?
+                    || self.is_pending(&host, TrustPhase::Sign).await?)
+            {
+                return Err(StepFailure::new(format!(
+                    "{name} still needs the old keys: the rotation is not complete"
+                ))
+                .hint(CONTINUE_HINT));
+            }
+            Ok(self.list_host_dependents(&host))
+        });
+        let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (name, dependents) in self.list_hosts().zip(try_join_hosts(each.collect()).await?) {
+            for dependent in dependents {
+                hosts.entry(dependent).or_default().push(name);
+            }
+        }
+        if is_commit_due {
+            if let Some(((_, text), hosts)) =
+                hosts.iter().find(|((is_of_network, _), _)| *is_of_network)
+            {
+                return Err(refuse_network_file(&list_some(hosts), text));
+            }
+            let late = self.find_old_tokens(&self.list_node_hosts()).await?;
+            if !late.is_empty() {
+                return Err(StepFailure::new(format!(
+                    "pods on {} still have old tokens: the rotation is not complete",
+                    list_some(late)
+                ))
+                .hint(CONTINUE_HINT));
+            }
+        }
+        Ok(hosts
+            .into_iter()
+            .map(|((_, text), hosts)| format!("{}: {text}", list_some(hosts)))
+            .collect())
+    }
+
+    /// On the way back, where the plan could not know it yet.
+    pub(super) async fn check_network_files(&self) -> Result<String, StepFailure> {
+        let each = self.list_hosts().map(async |name| {
+            let mut dependents = self
+                .list_host_dependents(&self.read_host(name).await?)
+                .into_iter();
+            dependents
+                .find(|(is_of_network, _)| *is_of_network)
+                .map_or(Ok(()), |(_, text)| Err(refuse_network_file(name, &text)))
+        });
+        try_join_hosts(each.collect()).await.map(|_| String::new())
+    }
+}
+
+fn refuse_network_file(hosts: &str, text: &str) -> StepFailure {
+    StepFailure::new(format!("no new pod would start on {hosts}: {text}"))
+        .hint("restart the DaemonSet of the network add-on, so that it writes the file again")
+        .hint("replace a copy of an etcd certificate by hand, and remove a file that nothing uses")
+}
+
+fn check_etcd(host: &HostCredentials) -> Result<(), StepFailure> {
+    let (name, instances) = (&host.remote.name, list_etcd_instances(host));
+    let of_events = events::find_member(&instances).map(|one| &one.state);
+    if let Some(other) = instances
+        .others
+        .iter()
+        .find(|one| Some(&one.state) != of_events)
+    {
+        return Err(StepFailure::new(format!(
+            "{name}: {} is the etcd of another cluster, and may read the same CA",
+            other.state.supervisor
+        )));
+    }
+    let obstacles = instances
+        .member
+        .iter()
+        .flat_map(|member| member.obstacles());
+    refuse_obstacles(name, obstacles.collect())
+}

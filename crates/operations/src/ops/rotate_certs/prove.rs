@@ -1,0 +1,344 @@
+//! Asks each port which keys it accepts. A port that also accepts a stranger, or nobody, proves nothing, and is not counted.
+
+use super::context::RotateContext;
+use super::key_store::{KeyStore, NewKey};
+use super::phase::{KeySuccession, TrustPhase};
+use super::tokens::sign_token;
+use crate::engine::StepFailure;
+use crate::engine::fan_out::try_join_hosts;
+use crate::facts::certs::credential_file::PemBlock;
+use crate::facts::certs::list_certs::tls_address;
+use crate::facts::certs::rotation::KeyPurpose;
+use crate::facts::etcd::events;
+use crate::facts::machine::read_machine;
+use crate::facts::{node, settings};
+use crate::wording::count_of;
+use http::Method;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::pki::port_certificate::{ProbeIdentity, server_certificate, status_for};
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
+use serde_json::json;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Components take a changed ConfigMap within a minute.
+const LIMIT: Duration = Duration::from_secs(90);
+const ANSWER: Duration = Duration::from_secs(5);
+/// An account without rights, which every cluster has.
+const TOKEN_REQUEST: &str = "/api/v1/namespaces/kube-public/serviceaccounts/default/token";
+
+struct TlsPort {
+    kind: ComponentKind,
+    address: String,
+    number: u16,
+}
+
+fn find_port(component: &ComponentState) -> Option<TlsPort> {
+    let (address_flag, port_flag, usual) = match component.kind {
+        ComponentKind::ApiServer => ("bind-address", "secure-port", 6443),
+        ComponentKind::ControllerManager => ("bind-address", "secure-port", 10257),
+        ComponentKind::Scheduler => ("bind-address", "secure-port", 10259),
+        ComponentKind::Kubelet => ("address", "port", 10250),
+        _ => return None,
+    };
+    let config = component.current_config();
+    let file = component
+        .config_file
+        .as_ref()
+        .and_then(|path| settings::parse_document(component.file(path)?.as_bytes()));
+    let setting = |name| {
+        config
+            .flag(name)
+            .map(str::to_owned)
+            .or_else(|| file.as_ref()?.get(name).map(settings::to_text))
+    };
+    let address =
+        setting(address_flag).filter(|address| !["0.0.0.0", "::"].contains(&address.as_str()));
+    let number = setting(port_flag)
+        .and_then(|port| port.parse().ok())
+        .unwrap_or(usual);
+    (number != 0).then(|| TlsPort {
+        kind: component.kind,
+        address: address.unwrap_or_else(|| "127.0.0.1".to_owned()),
+        number,
+    })
+}
+
+fn list_ports(machine: MachineModel, has_kubernetes: bool) -> Vec<TlsPort> {
+    let in_use = machine
+        .components
+        .iter()
+        .filter(|one| has_kubernetes && one.is_in_use());
+    let mut ports = Vec::from_iter(in_use.filter_map(find_port));
+    let etcd = EtcdInstances::from_machine(machine, EtcdClusterKind::default());
+    for instance in etcd
+        .member
+        .iter()
+        .chain(events::find_member(&etcd))
+        .filter(|one| one.state.is_in_use())
+    {
+        for url in [
+            instance.settings.client_urls(),
+            instance.settings.peer_urls(),
+        ]
+        .concat()
+        {
+            let port = |(address, number): (&str, u16)| TlsPort {
+                kind: ComponentKind::Etcd,
+                address: address.to_owned(),
+                number,
+            };
+            ports.extend(tls_address(&url).map(port));
+        }
+    }
+    ports
+}
+
+/// Three clients that differ only in who has signed for them.
+struct KeyProbe<'a> {
+    change: KeySuccession<'a>,
+    retiring: ProbeIdentity,
+    successor: ProbeIdentity,
+    stranger: ProbeIdentity,
+}
+
+impl KeyProbe<'_> {
+    /// A token could be used again by who receives it, so no worker gets it.
+    fn is_for_port(&self, port: &TlsPort, is_control_plane: bool) -> bool {
+        self.change
+            .key
+            .purposes
+            .iter()
+            .any(|purpose| match purpose {
+                KeyPurpose::Kubernetes => port.kind != ComponentKind::Etcd,
+                KeyPurpose::Etcd => port.kind == ComponentKind::Etcd,
+                KeyPurpose::FrontProxy => ComponentKind::CONTROL_PLANE.contains(&port.kind),
+                KeyPurpose::ServiceAccount => {
+                    port.kind == ComponentKind::ApiServer && is_control_plane
+                }
+            })
+    }
+
+    /// Whether the port is a proof. An error: it is not as the phase should have left it.
+    async fn ask_port(
+        &self,
+        remote: &RemoteHost,
+        port: &TlsPort,
+        phase: TrustPhase,
+    ) -> Result<bool, String> {
+        let place = format!(
+            "{} on {}, port {},",
+            port.kind.program(),
+            remote.name,
+            port.number
+        );
+        let path = if port.kind == ComponentKind::Etcd {
+            "/version"
+        } else {
+            "/configz"
+        };
+        // Silence is no rejection. etcd ends the handshake, and the others answer 401.
+        let accepts = async |identity| match timeout(
+            ANSWER,
+            status_for(remote, (&port.address, port.number), path, identity),
+        )
+        .await
+        {
+            Ok(Some(status)) => Ok(status != 401),
+            Ok(None) if port.kind == ComponentKind::Etcd => Ok(false),
+            _ => Err(format!("{place} doesn't answer")),
+        };
+        let (retiring, successor, stranger) = (
+            accepts(&self.retiring).await?,
+            accepts(&self.successor).await?,
+            accepts(&self.stranger).await?,
+        );
+        let is_open = successor
+            || server_certificate(remote, &port.address, port.number)
+                .await
+                .is_some();
+        let key = self.change.key.describe();
+        match phase {
+            _ if !is_open => Err(format!("{place} doesn't answer")),
+            _ if stranger => Ok(false),
+            TrustPhase::Drop if retiring => Err(format!("{place} still accepts {key}")),
+            _ if retiring && !successor => {
+                Err(format!("{place} doesn't accept the successor of {key}"))
+            }
+            _ => Ok(successor),
+        }
+    }
+}
+
+fn present_certificate<'a>(blocks: impl IntoIterator<Item = &'a PemBlock>) -> ProbeIdentity {
+    // The front proxy's certificate counts only together with the name of a user.
+    ProbeIdentity {
+        certificate: Some(PemBlock::format_all(blocks)),
+        headers: "X-Remote-User: kopsrun:probe\r\n".to_owned(),
+    }
+}
+
+/// A self-signed client certificate without groups and addresses.
+fn make_stranger(name: &str) -> Option<(IssuedCertificate, NewKey)> {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().ok()?);
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    Some((
+        IssuedCertificate::der(params.self_signed(&key).ok()?.der())?,
+        NewKey::from_pair(key),
+    ))
+}
+
+impl RotateContext {
+    /// None: there is neither a private key nor a certificate of one of the two CAs.
+    async fn prepare_certificates<'a>(
+        &self,
+        change: KeySuccession<'a>,
+        store: &KeyStore,
+    ) -> Result<Option<KeyProbe<'a>>, StepFailure> {
+        let (stranger, key) = make_stranger(&change.key.client_name)
+            .ok_or_else(|| StepFailure::new("no test certificate can be made"))?;
+        let identify = async |authority: &PemBlock| {
+            // A port may trust only the CA above it.
+            let chain = [authority];
+            if store.find_key(authority).is_some() {
+                let end = Timestamp::now() + SignedDuration::from_hours(1);
+                let leaf = store
+                    .issue_certificate(authority, (&stranger, &key.public.public_key), end)
+                    .await?;
+                return Ok(Some(present_certificate(
+                    [&leaf, &key.private].into_iter().chain(chain),
+                )));
+            }
+            let live = KeyStore::from_live_files(&self.read_servers().await?);
+            let client = store
+                .find_client(authority)
+                .or_else(|| live.find_client(authority));
+            Ok::<_, StepFailure>(
+                client.map(|blocks| present_certificate(blocks.into_iter().chain(chain))),
+            )
+        };
+        let both = identify(change.retiring())
+            .await?
+            .zip(identify(change.successor()).await?);
+        let stranger = present_certificate([&stranger.into(), &key.private]);
+        Ok(both.map(|(retiring, successor)| KeyProbe {
+            change,
+            retiring,
+            successor,
+            stranger,
+        }))
+    }
+
+    async fn prepare_tokens<'a>(
+        &self,
+        change: KeySuccession<'a>,
+        store: &KeyStore,
+    ) -> Result<Option<KeyProbe<'a>>, StepFailure> {
+        let (kube, request) = (
+            node::open(&self.cx.site).await?,
+            json!({ "spec": { "expirationSeconds": 600 } }),
+        );
+        let answer = kube
+            .send("get a test token", (Method::POST, TOKEN_REQUEST), &request)
+            .await?;
+        let present = |token: String| ProbeIdentity {
+            certificate: None,
+            headers: format!("Authorization: Bearer {token}\r\n"),
+        };
+        let identify = async |public| match store.find_key(public) {
+            Some(key) => {
+                sign_token(
+                    answer["status"]["token"].as_str().unwrap_or_default(),
+                    public,
+                    &key,
+                )
+                .await
+            }
+            None => Ok(None),
+        };
+        let both = identify(change.retiring())
+            .await?
+            .zip(identify(change.successor()).await?);
+        let stranger = present("stranger".to_owned());
+        Ok(both.map(|(old, new)| KeyProbe {
+            change,
+            retiring: present(old),
+            successor: present(new),
+            stranger,
+        }))
+    }
+
+    /// For each port of the host that proves something, the indexes of those probes.
+    async fn ask_host(
+        &self,
+        host: &str,
+        probes: &[KeyProbe<'_>],
+        phase: TrustPhase,
+    ) -> Result<Vec<Vec<usize>>, StepFailure> {
+        let remote = self.cx.site.host(host).await?;
+        let (mut proofs, is_control_plane) =
+            (Vec::new(), self.identify_host(host).roles.control_plane);
+        for port in list_ports(read_machine(&remote).await?, self.has_kubernetes) {
+            let mut proven = Vec::new();
+            for (index, probe) in probes
+                .iter()
+                .enumerate()
+                .filter(|(_, probe)| probe.is_for_port(&port, is_control_plane))
+            {
+                let look = async || Ok(probe.ask_port(&remote, &port, phase).await);
+                let late = |why| {
+                    StepFailure::new(why).hint("look for a file with CAs in that component's settings that was not changed")
+                };
+                let is_proof = self
+                    .cx
+                    .wait()
+                    .until("the ports", (Duration::from_secs(1), LIMIT), look, late)
+                    .await?;
+                proven.extend(is_proof.then_some(index));
+            }
+            proofs.extend((!proven.is_empty()).then_some(proven));
+        }
+        Ok(proofs)
+    }
+
+    /// After [`TrustPhase::Trust`] or [`TrustPhase::Drop`].
+    pub(super) async fn prove_ports(&self, phase: TrustPhase) -> Result<String, StepFailure> {
+        let (state, mut probes) = (self.state(), Vec::new());
+        for change in self.list_changes(&state) {
+            probes.extend(match change.key.old.certificate {
+                Some(_) => self.prepare_certificates(change, &state.store).await?,
+                None => self.prepare_tokens(change, &state.store).await?,
+            });
+        }
+        let ports = try_join_hosts(
+            self.list_hosts()
+                .map(|host| self.ask_host(host, &probes, phase))
+                .collect(),
+        )
+        .await?
+        .concat();
+        let (count, (stays, leaves)) =
+            (count_of(ports.len(), "port"), self.options.goal.name_keys());
+        let mut sentences = vec![match phase {
+            TrustPhase::Drop => {
+                format!("the {leaves} keys are rejected and the {stays} ones accepted on {count}")
+            }
+            _ => format!("the {stays} keys are accepted on {count}"),
+        }];
+        sentences.retain(|_| !ports.is_empty());
+        let unproven = state.record.keys.iter().filter(|key| {
+            ports
+                .iter()
+                .flatten()
+                .all(|index| probes[*index].change.key != *key)
+        });
+        sentences
+            .extend(unproven.map(|key| format!("NOT CHECKED on any port: {}", key.describe())));
+        Ok(sentences.join("; "))
+    }
+}

@@ -1,0 +1,131 @@
+//! `--restart-pods`: each node is drained, so that every program reads the CAs again.
+
+use super::context::RotateContext;
+use crate::engine::{PlanPart, StepFailure};
+use crate::facts::certs::rotation::{is_older_pod, read_root_change};
+use crate::steps::readiness::ReadinessConditions;
+use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
+use http::Method;
+use kopsrun_cluster::kube::{KubeClient, Pod};
+use kopsrun_cluster::machine::ComponentKind;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+struct PodRestart;
+
+async fn list_older_pods(
+    rollout: &RollingContext,
+    target: &RollingTarget,
+) -> Result<Vec<Pod>, StepFailure> {
+    let change = read_root_change(&rollout.kube).await?;
+    let mut pods = rollout
+        .kube
+        .pods_on(&target.name, &rollout.options.drain.selector)
+        .await?;
+    pods.retain(|pod| is_older_pod(pod, change));
+    Ok(pods)
+}
+
+impl NodeChange for PodRestart {
+    fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn is_applied<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool> {
+        Box::pin(async { Ok(list_older_pods(rollout, target).await?.is_empty()) })
+    }
+
+    /// A drain leaves the pods of DaemonSets.
+    fn apply<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(async {
+            for pod in list_older_pods(rollout, target).await? {
+                let (namespace, name) = (
+                    pod.metadata.namespace.unwrap_or_default(),
+                    pod.metadata.name.unwrap_or_default(),
+                );
+                let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
+                let body = json!({ "preconditions": { "uid": pod.metadata.uid } });
+                rollout
+                    .kube
+                    .send(
+                        &format!("delete the pod {namespace}/{name}"),
+                        (Method::DELETE, &path),
+                        &body,
+                    )
+                    .await?;
+            }
+            let look = async || {
+                Ok(self
+                    .is_applied(rollout, target)
+                    .await?
+                    .then_some(())
+                    .ok_or_else(String::new))
+            };
+            let late =
+                |_| StepFailure::new(format!("pods of DaemonSets on {} don't end", target.name));
+            let times = (Duration::from_secs(1), rollout.options.ready_timeout.0);
+            rollout
+                .cx
+                .wait()
+                .until("the pods of DaemonSets to end", times, look, late)
+                .await
+        })
+    }
+
+    fn list_restarts(&self, _: &str) -> Option<Vec<ComponentKind>> {
+        Some(Vec::new())
+    }
+}
+
+/// `kube` stays valid: these steps come before the certificates change, or after they all have.
+pub(super) async fn plan_restarts(
+    rotation: &RotateContext,
+    kube: &KubeClient,
+) -> Result<PlanPart, StepFailure> {
+    let targets = Vec::from_iter(rotation.nodes.iter().map(|(host, name)| RollingTarget {
+        name: name.clone(),
+        host: host.clone(),
+        is_node: true,
+        plane: rotation.identify_host(host).roles.control_plane,
+        ready: ReadinessConditions::default(),
+    }));
+    let options = rotation.options.rolling.clone();
+    let notes = rolling::survey_pods(
+        &rotation.cx,
+        kube,
+        &Vec::from_iter(&targets),
+        &options.drain,
+    )
+    .await?;
+    let rollout = Arc::new(RollingContext {
+        command: "restart-pods",
+        step_suffix: String::new(),
+        cx: rotation.cx.clone(),
+        kube: kube.clone(),
+        options,
+        change: Arc::new(PodRestart),
+        progress: Arc::default(),
+    });
+    let step = |target: RollingTarget| {
+        let title = format!("Restart the pods on {}", target.name);
+        steps::wave::step(
+            &rollout,
+            vec![target],
+            title,
+            "delete the pods of DaemonSets",
+        )
+    };
+    Ok(PlanPart::new(
+        notes,
+        targets.into_iter().map(step).collect(),
+    ))
+}

@@ -1,0 +1,124 @@
+//! `kopsrun certs rotate`: new CAs and a new service account key.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::cli::node_args::{BackupAgeArgs, DrainFlags};
+use crate::cli::operation_args::OperationArgs;
+use crate::operations::engine::RunMode;
+use crate::operations::ops::rotate_certs::{
+    KeyPurpose, RotateCertsOptions, RotationGoal, USUAL_DAYS,
+};
+use crate::operations::steps::rolling::RollingOptions;
+use clap::{Args, ValueEnum};
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun certs rotate -i inventory.yml
+  kopsrun certs rotate -i inventory.yml --commit --plan
+  kopsrun certs rotate -i inventory.yml --commit
+  kopsrun certs rotate -i inventory.yml --only etcd --ca-cert ca.crt --ca-key ca.key
+
+The first command makes all hosts trust the new keys, and then use them. Old
+credentials still work, and --back returns to the old keys. The plan of --commit
+lists what still needs them. After --commit, every port is asked with old
+credentials. Components restart one host at a time. Pods keep running.
+
+You can interrupt this command at any time. To continue, run it again, from any
+controller. For only a later expiry date, use `kopsrun certs renew --ca`.";
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum RotationScope {
+    Kubernetes,
+    Etcd,
+    FrontProxy,
+    ServiceAccount,
+}
+
+/// Replace the CAs and the service account key
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, mut_group("DrainFlags", |group| group.requires("restart_pods")))]
+pub(super) struct RotateCertsArgs {
+    /// Rotate only these keys, separated by commas
+    #[arg(long, value_enum, value_name = "KEYS", value_delimiter = ',')]
+    only: Vec<RotationScope>,
+    /// Drop the old keys (this can't be undone)
+    #[arg(long, conflicts_with_all = ["back", "days", "ca_cert", "requests"])]
+    commit: bool,
+    /// Return to the old keys, and drop the new ones
+    #[arg(long, conflicts_with_all = ["days", "ca_cert", "restart_pods"])]
+    back: bool,
+    /// Drain each node once, so that all pods read the CAs again
+    ///
+    /// Use it with --commit if the private key of the old CA has leaked.
+    #[arg(long)]
+    restart_pods: bool,
+    /// Validity of the new CAs
+    #[arg(long, value_name = "DAYS", default_value_t = USUAL_DAYS, value_parser = clap::value_parser!(i64).range(1..=36_500))]
+    days: i64,
+    /// Use this CA as the new one, such as a company's intermediate
+    #[arg(long, value_name = "FILE", requires = "only", conflicts_with = "days")]
+    ca_cert: Option<PathBuf>,
+    /// Private key of --ca-cert
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "ca_cert",
+        conflicts_with = "requests"
+    )]
+    ca_key: Option<PathBuf>,
+    /// Write signing requests here, for a CA whose key stays elsewhere
+    #[arg(long, value_name = "DIR")]
+    requests: Option<PathBuf>,
+    /// Show the plan without changing anything
+    #[arg(long)]
+    plan: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    backup: BackupAgeArgs,
+    #[command(flatten)]
+    drain: DrainFlags,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &RotateCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let locate = |path: &Option<PathBuf>| path.as_ref().map(|path| context.absolute_path(path));
+    let purpose = |scope: &RotationScope| match scope {
+        RotationScope::Kubernetes => KeyPurpose::Kubernetes,
+        RotationScope::Etcd => KeyPurpose::Etcd,
+        RotationScope::FrontProxy => KeyPurpose::FrontProxy,
+        RotationScope::ServiceAccount => KeyPurpose::ServiceAccount,
+    };
+    let options = RotateCertsOptions {
+        goal: match (args.commit, args.back) {
+            (true, _) => RotationGoal::Commit,
+            (_, true) => RotationGoal::Back,
+            _ => RotationGoal::Rotate,
+        },
+        only: args.only.iter().map(purpose).collect(),
+        days: args.days,
+        ca_cert: locate(&args.ca_cert),
+        ca_key: locate(&args.ca_key),
+        requests: locate(&args.requests),
+        restart_pods: args.restart_pods,
+        rolling: RollingOptions {
+            backup_age: args.backup.age_limit(),
+            drain: args.drain.settings(),
+            despite_others: args.drain.despite_others,
+            ..RollingOptions::default()
+        },
+    };
+    args.operation.execute(
+        options,
+        RunMode {
+            plan_only: args.plan,
+            yes: args.yes,
+        },
+        &site,
+        context,
+    )
+}
