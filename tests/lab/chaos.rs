@@ -98,6 +98,7 @@ impl ChaosCluster {
             ["replace-node", ..] => "--yes --ready-timeout=90 --drain-timeout=60 --without-backup",
             ["add-node", ..] => "--yes --ready-timeout=90 --without-backup",
             ["remove-node", ..] | ["node", "drain"] => "--yes --drain-timeout=60",
+            ["certs", "rotate"] | ["apply", ..] => "--yes --without-backup",
             ["heal", ..] => "-c heal.yml",
             ["node" | "backup", ..] => "",
             _ => "--yes",
@@ -114,6 +115,21 @@ impl ChaosCluster {
             .chain(["--output=json"])
             .map(str::to_owned);
         words.iter().cloned().chain(more).chain(keys).collect()
+    }
+
+    /// The checks and the writer take the credentials that node1 has now. Without node1, no rotation has run.
+    fn follow_rotation(&mut self, words: &[String]) {
+        let has_file = ["sh", "node1", "test", "-s", "/etc/kubernetes/admin.conf"];
+        if words
+            .iter()
+            .any(|word| word == "rotate" || word == "resume")
+            && self.cluster.0.attempt(&has_file).code == 0
+        {
+            self.cluster.reload_credentials();
+            let (_, lost, _) = self.writer.take().expect("a writer").result(&self.cluster);
+            assert!(lost.is_empty(), "{lost:?}");
+            self.writer = Some(ObjectWriter::start(&self.cluster));
+        }
     }
 
     /// `--fenced` must be true: who types it powers the machine off for good.
@@ -276,6 +292,7 @@ impl ChaosWorld for ChaosCluster {
                 child.kill().expect("SIGKILL");
                 child.wait().expect("it ends");
                 eprintln!("command: {}: killed at step {step}", words.join(" "));
+                self.follow_rotation(words);
                 self.wait_for_stopped_kubelets();
                 return None;
             }
@@ -292,6 +309,7 @@ impl ChaosWorld for ChaosCluster {
             ran.took,
             outcome.text
         );
+        self.follow_rotation(words);
         Some(outcome)
     }
 

@@ -50,6 +50,7 @@ mod rebuild;
 mod recover;
 mod replace_node;
 mod restore_etcd;
+mod rotation;
 mod schedule;
 mod secrets;
 mod serve;

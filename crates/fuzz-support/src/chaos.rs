@@ -47,7 +47,7 @@ const FAULTS: [ChaosFault; 11] = [
 ];
 
 /// `HOST` is any host, `WORKER` a worker.
-const COMMANDS: [&str; 13] = [
+const COMMANDS: [&str; 17] = [
     "node drain HOST",
     "node uncordon HOST",
     "patch --reboot always --limit HOST",
@@ -61,6 +61,10 @@ const COMMANDS: [&str; 13] = [
     "upgrade",
     "backup create",
     "replace-node WORKER --in-place",
+    "certs rotate",
+    "certs rotate --commit",
+    "certs rotate --back",
+    "apply -e loadbalancer_apiserver_localhost=true",
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -64,7 +64,7 @@ struct KubectlClient {
 impl KubectlClient {
     fn new(lab: &TestLab) -> Self {
         let dir = lab.home().join("administrator");
-        fs::create_dir(&dir).expect("a directory");
+        fs::create_dir_all(&dir).expect("a directory");
         let conf = lab.sh("node1", "cat /etc/kubernetes/admin.conf");
         fs::write(dir.join("admin.conf"), conf).expect("written");
         for (field, name) in [
@@ -169,6 +169,11 @@ impl KubeCluster {
     pub fn of_lab(lab: TestLab) -> Self {
         let client = KubectlClient::new(&lab);
         Self(lab, client)
+    }
+
+    /// After a rotation. A writer that runs keeps those that it has.
+    pub fn reload_credentials(&self) {
+        KubectlClient::new(&self.0);
     }
 
     pub fn with_one_plane(name: &str) -> Self {

@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 use std::time::Instant;
 
 const HOSTS: [&str; 4] = ["node1", "node2", "node3", "node4"];
-const APPLY: [&str; 4] = ["apply", "--yes", "--soak=1s", "--without-backup"];
-const MATCHES: &str = "the cluster matches the inventory";
+pub const APPLY: [&str; 4] = ["apply", "--yes", "--soak=1s", "--without-backup"];
+pub const MATCHES: &str = "the cluster matches the inventory";
 const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 
 /// Takes the place of the variables of an earlier call.
-fn declare(lab: &TestLab, variables: &Value) {
+pub fn declare(lab: &TestLab, variables: &Value) {
     lab.write("group_vars/k8s_cluster.yml", &variables.to_string());
 }
 
@@ -49,7 +49,7 @@ fn check_cluster(cluster: &KubeCluster) -> ClusterCheck<'_> {
 }
 
 #[track_caller]
-fn assert_no_write_failed(writer: ObjectWriter, cluster: &KubeCluster) {
+pub fn assert_no_write_failed(writer: ObjectWriter, cluster: &KubeCluster) {
     let (written, lost, refused) = writer.result(cluster);
     assert!(
         written > 0 && lost.is_empty() && refused == 0,
