@@ -54,6 +54,11 @@ impl ChaosCluster {
             .concat(),
         );
         lab.write("heal.yml", HEAL);
+        // The cluster has the address of node1, so `apply` moves the endpoint.
+        lab.write(
+            "group_vars/kube_control_plane.yml",
+            "loadbalancer_apiserver_localhost: true\n",
+        );
         cluster.serve_web();
         cluster.kubectl(&["delete", "pdb", "web-budget"]);
         cluster.kubectl(&["expose", "deployment", "web", "--port=80"]);

@@ -122,8 +122,11 @@ fn single_node_without_an_endpoint_becomes_three() {
     lab.run(&["containers", "node2", "node3"]);
     arrange(lab, &PLANES, &[], &[]);
     let _balancer = TcpForwarder::start(lab, 6443, "10.99.0.11");
-    let endpoint = ["-e", "apiserver_loadbalancer_domain_name=10.99.0.1"];
-    run_shown(lab, &APPLY, &endpoint).says(0, &["there is no API endpoint", MATCHES]);
+    lab.write(
+        "group_vars/kube_control_plane.yml",
+        "apiserver_loadbalancer_domain_name: 10.99.0.1\n",
+    );
+    run_shown(lab, &APPLY, &[]).says(0, &["there is no API endpoint", MATCHES]);
     lab.sh("node3", "openssl x509 -noout -checkip 10.99.0.1 -in /etc/kubernetes/pki/apiserver.crt | grep 'does match'");
     ClusterCheck::of(lab, &PLANES, &PLANES)
         .with_known_fault(STORED_LEARNER)

@@ -4,7 +4,7 @@ use super::{BACK, COMMIT, ROTATE, assert_proven, kill_in_each_step, run_shown};
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, ONE_PLANE, ObjectWriter, PLANES};
-use crate::settings::assert_no_write_failed;
+use crate::settings::{assert_no_write_failed, declare};
 use serde_json::json;
 
 const TOKEN_SECRET: &str = "{apiVersion: v1, kind: Secret, type: kubernetes.io/service-account-token, \
@@ -209,6 +209,7 @@ fn earlier_set_and_an_upgrade_bring_no_old_key_back() {
     start_reader(&cluster);
     let set = &crate::disasters::proven_set(lab);
     rotate_keys(&cluster, false);
+    declare(lab, &json!({ "provisioner": "kubeadm" }));
     let upgrade = [
         "upgrade",
         "--to",
@@ -216,8 +217,6 @@ fn earlier_set_and_an_upgrade_bring_no_old_key_back() {
         "--yes",
         "--soak=0",
         "--limit=node1",
-        "-e",
-        "provisioner=kubeadm",
         "--without-trial",
         "--pod-selector=app=none",
     ];
