@@ -64,7 +64,7 @@ const COMMANDS: [&str; 17] = [
     "certs rotate",
     "certs rotate --commit",
     "certs rotate --back",
-    "apply -e loadbalancer_apiserver_localhost=true",
+    "apply",
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]

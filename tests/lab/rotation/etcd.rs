@@ -41,6 +41,7 @@ fn rotation_goes_back_and_then_for_good() {
         .says(5, &["the rotation is not complete"]);
     assert!(lab.kopsrun(&["status"]).text().contains("is under way"));
     assert_proven(&run_shown(lab, &BACK, &[]), "new");
+    assert_eq!(count_open_ports(lab, "given-up"), "0");
     assert_eq!(
         lab.sh("node1", &format!("cat {SSL}/ca.pem {SSL}/ca-key.pem")),
         original

@@ -180,9 +180,18 @@ fn five_nodes_of_kubespray_get_new_keys_while_they_serve() {
     ));
     let lab = &cluster.0;
     cluster.apply(TOKEN_SECRET);
+    lab.sh("node1", "kubeadm token create abcdef.0123456789abcdef --ttl 0; cd /etc/kubernetes; install -o ops -m 600 admin.conf ops.conf");
     start_reader(&cluster);
     rotate_keys(&cluster, false);
-    run_shown(lab, &COMMIT, &["--plan"]).says(0, &["the Secret default/ci has a token"]);
+    run_shown(lab, &COMMIT, &["--plan"]).says(
+        0,
+        &[
+            "the Secret default/ci has a token",
+            "bootstrap-token-abcdef",
+            "node1: /etc/kubernetes/ops.conf has a certificate",
+        ],
+    );
+    lab.sh("node1", "rm /etc/kubernetes/ops.conf");
     replace_machine(lab, "node5");
     commit_keys(&cluster, false);
     assert_healthy(&cluster, "the rotation");

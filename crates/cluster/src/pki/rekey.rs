@@ -21,6 +21,7 @@ fn copy_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec
             ParsedExtension::AuthorityKeyIdentifier(_)
             | ParsedExtension::AuthorityInfoAccess(_)
             | ParsedExtension::CRLDistributionPoints(_) => false,
+            ParsedExtension::ExtendedKeyUsage(_) => !old.is_ca(),
             _ => true,
         });
     kept.map(|one| encode_extension(one.oid.as_bytes(), one.critical, one.value))
@@ -69,7 +70,7 @@ impl IssuedCertificate {
     }
 
     /// Returns a certificate with this one's subject, names and usages, for the public `key` (SubjectPublicKeyInfo, DER). For a CA and its
-    /// own key, that is a cross-certificate.
+    /// own key, that is a cross-certificate. It can't be revoked, so it vouches only for servers, and lets no client in.
     ///
     /// # Errors
     /// As for [`Self::renewal`].
@@ -83,6 +84,15 @@ impl IssuedCertificate {
         self.reissue(authority, validity, |old| {
             let mut fields = vec![old.subject().as_raw().to_vec(), key.to_vec()];
             let mut extensions = copy_extensions(old, key)?;
+            if old.is_ca() {
+                let servers =
+                    join_elements(Tag::Sequence, &[rfc5280::ID_KP_SERVER_AUTH.to_der()?])?;
+                extensions.push(encode_extension(
+                    rfc5280::ID_CE_EXT_KEY_USAGE.as_bytes(),
+                    false,
+                    &servers,
+                )?);
+            }
             // X.509 v1 has none.
             if !extensions.is_empty() {
                 extensions.extend(identify_authority(&issuer)?);

@@ -1,5 +1,6 @@
 //! The two ConfigMaps with CAs that Kubernetes doesn't keep true by itself: after a rotation, and after a restore of older data.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::certs::credential_file::{PemBlock, format_sections, parse_sections};
 use crate::facts::node;
@@ -37,14 +38,26 @@ pub(crate) async fn publish_authorities(
     cx: &RunContext,
     is_retired: impl Fn(&PemBlock) -> bool,
 ) -> Result<(), StepFailure> {
+    // A kubeconfig on the controller may have the CA of a proxy.
+    let site = ClusterSite {
+        kubeconfig: None,
+        ..cx.site.clone()
+    };
     let write = async || {
-        let kube = node::open(&cx.site).await?;
+        let kube = node::open(&site).await?;
         let live = Vec::from_iter(
             kube.authorities()
                 .iter()
                 .map(|der| PemBlock::new("CERTIFICATE", der.clone())),
         );
-        let has_info = edit_bundles(&kube, CLUSTER_INFO, |bundle| bundle.clone_from(&live)).await?;
+        let is_ours =
+            |one: &PemBlock| is_retired(one) || live.iter().any(|ca| ca.has_same_key(one));
+        let follow = |bundle: &mut Vec<PemBlock>| {
+            if bundle.iter().any(is_ours) {
+                bundle.clone_from(&live);
+            }
+        };
+        let has_info = edit_bundles(&kube, CLUSTER_INFO, follow).await?;
         let has_clients = edit_bundles(&kube, CLIENT_AUTHORITIES, |bundle| {
             bundle.retain(|one| !is_retired(one));
         })

@@ -22,8 +22,13 @@ more=$(named "$@")
 for file in "$@" $more $(named $more); do [ ! -f "$file" ] || printf 'used\t%s\t%s\n' "$file" "$(readlink -f -- "$file")"; done
 set +f
 list() { kind=$1; shift; realpath -qez -- "$@" | xargs -0r sh -c 'find "$@" -type f -size -1024k ! -name ".*" -printf "$0\t%p\n"' "$kind"; }"#;
-/// Other programs write these, or people own them.
-const FOREIGN: &str = "/etc/cni/net.d /etc/calico/certs /etc/cilium/certs $(find /home/*/.kube/config -maxdepth 0 -type f 2>/dev/null)";
+/// Network add-ons write their credentials there.
+pub(crate) const NETWORK_DIRECTORIES: [&str; 3] =
+    ["/etc/cni/net.d", "/etc/calico/certs", "/etc/cilium/certs"];
+/// A user's link is not followed.
+const USER_KUBECONFIGS: &str = "$(find /home/*/.kube/config -maxdepth 0 -type f 2>/dev/null)";
+/// Ends the name of a file with only the first CA of another, for the controller manager's signer.
+pub(crate) const SIGNER_SUFFIX: &str = ".signer";
 
 #[derive(Clone)]
 pub(crate) struct CredentialFile {
@@ -55,7 +60,7 @@ pub(crate) struct HostCredentials {
     pub(crate) remote: RemoteHost,
     pub(crate) machine: MachineModel,
     pub(crate) files: CredentialFiles,
-    /// Of network add-ons and of users. They are never written.
+    /// Of network add-ons and of users, and copies in other places. They are never written.
     pub(crate) foreign: CredentialFiles,
     /// From each path that a component's settings name to that in `files`.
     used: BTreeMap<String, String>,
@@ -75,7 +80,11 @@ fn list_used_paths(machine: &MachineModel, etcd: &EtcdFiles) -> BTreeSet<String>
                 .iter()
                 .filter(|(flag, _)| flag != "bootstrap-kubeconfig");
             let named = flags.flat_map(|(flag, value)| paths_of_flag(flag, value));
-            paths.extend(named.filter_map(|path| locate_on_host(config, path)));
+            paths.extend(
+                named.filter_map(|path| {
+                    locate_on_host(config, path.trim_end_matches(SIGNER_SUFFIX))
+                }),
+            );
         }
         paths.extend(find_node_kubeconfig(component));
     }
@@ -95,8 +104,9 @@ impl HostCredentials {
         let beside = Vec::from_iter(beside.map(|path| quote(&path))).join(" ");
         let used = Vec::from_iter(used.iter().map(|path| quote(path))).join(" ");
         let (usual, kubelet) = (PATHS.join(" "), kubelet_files::DIRECTORY);
+        let network = NETWORK_DIRECTORIES.join(" ");
         let script = format!(
-            "set -- {used}\n{FIND}\nlist foreign {FOREIGN}\n\
+            "set -- {used}\n{FIND}\nlist foreign {network} {USER_KUBECONFIGS} {KUBE_DIR}\n\
              list own {usual} {beside} /etc/pki/ca-trust/source/anchors /root/.kube/config {KUBE_DIR}/*.conf {KUBE_DIR}/*kubeconfig* \
              {kubelet}/*-current.pem {kubelet}/kubelet.crt {kubelet}/kubelet.key\nexit 0"
         );
@@ -108,11 +118,19 @@ impl HostCredentials {
         };
         let used = BTreeMap::from_iter(lines("used\t").filter_map(|line| line.split_once('\t')));
         let own = BTreeSet::from_iter(lines("own\t").chain(used.values().copied()));
-        let paths = Vec::from_iter(own.iter().copied().chain(lines("foreign\t")));
-        let all = host_files::files(&remote, &paths).await?.into_iter();
-        let (files, foreign) = all
+        let paths = BTreeSet::from_iter(own.iter().copied().chain(lines("foreign\t")));
+        let all = host_files::files(&remote, &Vec::from_iter(paths)).await?;
+        // Another owner may be the very person who is to be locked out.
+        let owners = used
+            .values()
+            .filter_map(|path| Some(all.get(*path)?.owner.clone()));
+        let owners = BTreeSet::from_iter(owners.chain(["root", "kube", "etcd"].map(str::to_owned)));
+        let is_personal = |file: &CredentialFile| {
+            !owners.contains(&file.found.owner) && file.blocks().any(PemBlock::is_private)
+        };
+        let (files, foreign) = (all.into_iter())
             .map(|(path, file)| (path, CredentialFile::parse(file)))
-            .partition(|(path, _)| own.contains(path.as_str()));
+            .partition(|(path, file)| own.contains(path.as_str()) && !is_personal(file));
         let used = used
             .into_iter()
             .map(|(name, path)| (name.to_owned(), path.to_owned()))

@@ -17,6 +17,7 @@ use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::{host_and_port, url_host};
 use crate::facts::{control_plane, node};
 use crate::steps::lock_cluster;
+use crate::wording::list_some;
 use kopsrun_cluster::kube::KubeClient;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,7 +144,19 @@ impl Operation for EndpointOptions {
                 .collect(),
         )
         .await?;
-        let mut others = Vec::from_iter(BTreeSet::from_iter(files.concat()));
+        let describe = |path: &String| {
+            let hosts = context
+                .nodes
+                .keys()
+                .zip(&files)
+                .filter(|(_, own)| own.contains(path));
+            format!("{path} on {}", list_some(hosts.map(|(host, _)| host)))
+        };
+        let mut others = Vec::from_iter(
+            BTreeSet::from_iter(files.iter().flatten())
+                .into_iter()
+                .map(describe),
+        );
         others.extend(context.find_mentions().await?);
         let mut notes = Vec::from_iter(
             others

@@ -21,7 +21,7 @@ use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
+use kopsrun_cluster::machine::layout::{ADMIN_KUBECONFIG, KUBE_DIR};
 use kopsrun_cluster::pki::port_certificate::server_certificate;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -136,7 +136,7 @@ impl EndpointContext {
                     _ if !is_ours && readers.is_empty() => None,
                     // kopsrun takes the port of the API servers from this file.
                     Some(port) if path == ADMIN_KUBECONFIG && port != self.new.1 => {
-                        (!is_own).then(|| ("127.0.0.1".to_owned(), port))
+                        Some(("127.0.0.1".to_owned(), port))
                     }
                     _ => Some(self.new.clone()),
                 }
@@ -194,12 +194,14 @@ impl EndpointContext {
                 );
             }
         }
-        let mentions = host.foreign.iter().filter(|(_, file)| {
-            self.mentions_old_address(&String::from_utf8_lossy(file.found.bytes.expose()))
+        let mentions = host.foreign.iter().filter(|(path, file)| {
+            let text = String::from_utf8_lossy(file.found.bytes.expose());
+            // Manifests have their node's address for other reasons.
+            self.mentions_old_address(&text)
+                && (!path.starts_with(KUBE_DIR)
+                    || node::kubeconfig::value(&text, "server").is_some())
         });
-        Ok(mentions
-            .map(|(path, _)| format!("the file {path}"))
-            .collect())
+        Ok(mentions.map(|(path, _)| path.clone()).collect())
     }
 
     /// None: the host needs no local load balancer.

@@ -6,12 +6,15 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::facts::settings::to_text;
 use crate::facts::urls::is_loopback;
 use crate::wording::list_some;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::quote;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-const WITH_SETTINGS: [(&str, &str); 4] = [
+const WITH_SETTINGS: [(&str, &str); 5] = [
+    ("Secret", "/api/v1/secrets?fieldSelector=type%3DOpaque"),
     ("ConfigMap", "/api/v1/configmaps"),
     ("DaemonSet", "/apis/apps/v1/daemonsets"),
     ("Deployment", "/apis/apps/v1/deployments"),
@@ -54,8 +57,19 @@ impl EndpointContext {
                 let name = ["namespace", "name"]
                     .map(|key| to_text(&object["metadata"][key]))
                     .join("/");
-                let settings = format!("{}{}", object["data"], object["spec"]["template"]["spec"]);
-                if self.mentions_old_address(&settings)
+                let values = object["data"]
+                    .as_object()
+                    .into_iter()
+                    .flat_map(|data| data.values())
+                    .map(to_text);
+                let decode = |value: String| match STANDARD.decode(&value) {
+                    Ok(bytes) if kind == "Secret" => String::from_utf8_lossy(&bytes).into_owned(),
+                    _ => value,
+                };
+                let mut settings = values
+                    .map(decode)
+                    .chain([object["spec"]["template"]["spec"].to_string()]);
+                if settings.any(|text| self.mentions_old_address(&text))
                     && !(kind == "ConfigMap" && REWRITTEN.contains(&name.as_str()))
                 {
                     found.push(format!("the {kind} {name}"));

@@ -8,11 +8,12 @@ use crate::engine::fan_out::{join_hosts, try_join_hosts};
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepCheck, StepFailure};
 use crate::facts::certs::credential_file::{PemBlock, format_sections};
-use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
+use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials, SIGNER_SUFFIX};
 use crate::facts::certs::rotation::DIRECTORY;
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::status;
 use crate::steps::reconfigure::replace_files::{FileReplacement, split_into_waves};
+use crate::wording::list_some;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeSet;
@@ -143,7 +144,7 @@ impl RotateContext {
         state: &RotationState,
     ) -> (CredentialFiles, BTreeSet<ComponentKind>) {
         let (mut files, mut readers) = (host.files.clone(), BTreeSet::new());
-        files.retain(|path, _| !path.ends_with(signer::SUFFIX));
+        files.retain(|path, _| !path.ends_with(SIGNER_SUFFIX));
         let roles = self.identify_host(&host.remote.name).roles;
         for change in self.list_changes(state) {
             let before = files.clone();
@@ -220,6 +221,13 @@ impl RotateContext {
         self.prepare_replacement(&host.remote, phase)
             .run(&updates, readers)
             .await?;
+        if self.is_pending(&self.read_host(name).await?, phase).await? {
+            let paths = list_some(updates.iter().map(|update| &update.path));
+            return Err(StepFailure::new(format!(
+                "{name} was changed, and needs the change again"
+            ))
+            .hint(format!("find out what else writes {paths}")));
+        }
         if matches!(phase, TrustPhase::Sign | TrustPhase::Extend) {
             let has_record =
                 phase == TrustPhase::Sign && self.servers.iter().any(|server| server == name);

@@ -13,9 +13,11 @@ use crate::facts::certs::rotation::{
 };
 use crate::facts::etcd::status;
 use crate::facts::node;
+use crate::facts::urls::is_loopback;
 use crate::steps::reconfigure::replace_files::read_due_restarts;
 use crate::wording::list_some;
 use jiff::Timestamp;
+use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -123,6 +125,21 @@ async fn choose_keys(
     })
 }
 
+fn list_api_names(servers: &[HostCredentials]) -> Vec<String> {
+    let files = servers
+        .iter()
+        .filter_map(|host| host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file"));
+    let names = files
+        .filter_map(|(_, file)| CertificateInfo::read(file.found.bytes.expose()))
+        .flat_map(|info| info.sans);
+    names
+        .filter(|name| {
+            name.split_once(':')
+                .is_some_and(|(_, host)| !is_loopback(host))
+        })
+        .collect()
+}
+
 /// Some copy of a CA has expired.
 fn has_expired_copy(state: &RotationState, servers: &[HostCredentials]) -> bool {
     let blocks = servers
@@ -225,6 +242,7 @@ pub(super) async fn read_context(
         nodes,
         has_kubernetes,
         is_cluster_down,
+        api_names: list_api_names(&files),
         state,
         proof: OnceLock::new(),
     };

@@ -27,6 +27,8 @@ pub(super) struct RotateContext {
     /// From hosts to their names in Kubernetes.
     pub(super) nodes: BTreeMap<String, String>,
     pub(super) has_kubernetes: bool,
+    /// See [`FileOwner::api_names`].
+    pub(super) api_names: Vec<String>,
     /// A CA has expired.
     pub(super) is_cluster_down: bool,
     pub(super) state: Mutex<Arc<RotationState>>,
@@ -60,6 +62,7 @@ impl RotateContext {
     pub(super) fn identify_host<'a>(&'a self, host: &'a str) -> FileOwner<'a> {
         let roles = self.cx.site.roles()(host);
         FileOwner {
+            api_names: &self.api_names,
             names: [host, self.nodes.get(host).map_or(host, String::as_str)],
             roles,
         }

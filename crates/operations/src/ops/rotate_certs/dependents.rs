@@ -1,11 +1,12 @@
 //! What still depends on the keys that leave, and is not kopsrun's to change.
 
+use super::RotationGoal;
 use super::context::RotateContext;
 use super::phase::{KeySuccession, TrustPhase};
 use super::tokens::has_token_of;
 use crate::engine::{StepFailure, groups};
 use crate::facts::certs::credential_file::parse_sections;
-use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::certs::host_credentials::{HostCredentials, NETWORK_DIRECTORIES};
 use crate::facts::certs::rotation::KeyPurpose;
 use crate::facts::node::api;
 use crate::facts::settings::{items, to_text};
@@ -45,7 +46,14 @@ const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningr
 
 /// Whether a file or a value has credentials that will be rejected, and a description.
 fn find_dependency(content: &[u8], changes: &[KeySuccession<'_>]) -> Option<(bool, String)> {
-    let sections = parse_sections(content);
+    let (mut sections, text) = (parse_sections(content), String::from_utf8_lossy(content));
+    // `-----BEGIN` in base64, as in Argo CD's JSON.
+    let words =
+        text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"+/=".contains(letter));
+    let nested = words
+        .filter(|word| word.starts_with("LS0tLS1CRUdJT"))
+        .filter_map(|word| STANDARD.decode(word).ok());
+    sections.extend(nested.flat_map(|pem| parse_sections(Secret::new(pem).expose())));
     let each = changes.iter().filter_map(|change| {
         let (retiring, key) = (change.retiring(), change.key.purposes.first()?.describe());
         let (is_credential, what) = if sections
@@ -53,15 +61,19 @@ fn find_dependency(content: &[u8], changes: &[KeySuccession<'_>]) -> Option<(boo
             .any(|one| one.leaf().is_some_and(|leaf| leaf.is_signed_by(retiring)))
         {
             (true, "has a certificate from")
-        } else if retiring.certificate.is_none()
-            && has_token_of(&String::from_utf8_lossy(content), retiring)
-        {
+        } else if retiring.certificate.is_none() && has_token_of(&text, retiring) {
             (true, "has a token from")
         } else if sections
             .iter()
             .any(|one| one.trusts(retiring) && !one.trusts(change.successor()))
         {
             (false, "trusts only")
+        } else if sections
+            .iter()
+            .flat_map(|one| &one.blocks)
+            .any(|one| one.is_private_key_of(retiring))
+        {
+            (false, "has the private key of")
         } else {
             return None;
         };
@@ -123,11 +135,17 @@ impl RotateContext {
                 found.push((false, format!("--oidc-ca-file is {path}, so the identity provider needs a certificate from the CA that stays")));
             }
         }
+        if let Some((path, _)) = host.find_by_flag(ComponentKind::ApiServer, "token-auth-file") {
+            found.push((false, format!("STAYS VALID: every token in {path}")));
+        }
         for (path, file) in &host.foreign {
             let dependency = find_dependency(file.found.bytes.expose(), &changes);
             found.extend(dependency.map(|(is_credential, text)| {
                 (
-                    is_credential && path.starts_with("/etc/"),
+                    is_credential
+                        && NETWORK_DIRECTORIES
+                            .iter()
+                            .any(|directory| path.starts_with(directory)),
                     format!("{path} {text}"),
                 )
             }));
@@ -142,10 +160,12 @@ impl RotateContext {
     ) -> Result<Vec<String>, StepFailure> {
         let state = self.state();
         let (changes, mut notes, mut recent) = (self.list_changes(&state), Vec::new(), Vec::new());
+        let is_commit = self.options.goal == RotationGoal::Commit;
         let is_recent = |object: &Json| {
-            to_text(&object["metadata"]["creationTimestamp"])
-                .parse()
-                .is_ok_and(|made: Timestamp| made >= state.record.began)
+            is_commit
+                && to_text(&object["metadata"]["creationTimestamp"])
+                    .parse()
+                    .is_ok_and(|made: Timestamp| made >= state.record.began)
         };
         for (kind, path) in WITH_CREDENTIALS {
             let visit = |object: Json| {
@@ -158,6 +178,9 @@ impl RotateContext {
                 notes.extend(
                     found.map(|(_, text)| format!("the {kind} {} {text}", name_object(&object))),
                 );
+                if is_commit && object["type"] == "bootstrap.kubernetes.io/token" {
+                    notes.push(format!("STAYS VALID, and can get a certificate for any node: the Secret {}; delete it if it may have leaked", name_object(&object)));
+                }
                 if object["type"] == "kubernetes.io/service-account-token" && is_recent(&object) {
                     recent.push(format!("the token Secret {}", name_object(&object)));
                 }

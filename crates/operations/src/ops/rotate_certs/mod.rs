@@ -177,7 +177,7 @@ impl Operation for RotateCertsOptions {
                 .hint("give new credentials to all people and programs outside the cluster")
                 .hint("then see what still needs the old keys: kopsrun certs rotate --commit --plan"),
             RotationGoal::Back => OperationReport::done(proof),
-            RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back"),
+            RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back").hints(if_kubernetes("bootstrap tokens depend on no key and still work; list them on a control-plane node: kubeadm token list")),
             RotationGoal::Extend => OperationReport::done("all hosts have the renewed CAs")
                 .hints(if_kubernetes("running pods and kubeconfigs outside the cluster keep the old expiry date: restart or replace them before it"))
                 .hint("back up the new certificates: kopsrun backup certs"),

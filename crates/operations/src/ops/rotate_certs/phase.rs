@@ -38,6 +38,8 @@ pub(super) struct FileOwner<'a> {
     /// As a host and as a node.
     pub(super) names: [&'a str; 2],
     pub(super) roles: HostRoles,
+    /// The alternative names of the API servers' certificates, but for loopback.
+    pub(super) api_names: &'a [String],
 }
 
 /// A certificate that has to be replaced.
@@ -186,7 +188,14 @@ impl<'a> KeySuccession<'a> {
                 .filter_map(PemSection::leaf)
                 .filter(is_due)
             {
-                let key = find_leaf_key(path, block, files, owner).cloned();
+                // Nothing shows that a worker had such a certificate by right, and one for etcd opens everything.
+                let key = if owner.roles.is_worker()
+                    && !self.key.purposes.contains(&KeyPurpose::Kubernetes)
+                {
+                    Err("which a worker doesn't get again".to_owned())
+                } else {
+                    find_leaf_key(path, block, files, owner).cloned()
+                };
                 outdated.push(OutdatedLeaf {
                     path: path.clone(),
                     block: block.clone(),
@@ -216,8 +225,10 @@ impl<'a> KeySuccession<'a> {
             section.blocks[at] = leaf.clone();
             match &self.key.cross {
                 Some(cross) if self.is_back => section.blocks.retain(|one| one != cross),
-                Some(cross) => section.blocks.insert(at + 1, cross.clone()),
-                None => {}
+                Some(cross) if leaf.as_leaf().is_some_and(|one| one.tls_usages()[0]) => {
+                    section.blocks.insert(at + 1, cross.clone());
+                }
+                _ => {}
             }
         }
     }
@@ -248,12 +259,17 @@ fn find_leaf_key<'a>(
         let names = CertificateInfo::der(&issued.der)
             .map(|info| info.sans)
             .unwrap_or_default();
-        if names.iter().any(|name| {
-            name.starts_with("DNS:kubernetes.default")
-                || name == "DNS:kubernetes"
-                || name.contains('*')
-        }) {
-            return Err("which has a name of the API servers".to_owned());
+        let is_taken = |name: &String| {
+            let name = name.trim_end_matches('.').to_ascii_lowercase();
+            name.contains('*')
+                || name.split('.').any(|label| label == "svc")
+                || owner
+                    .api_names
+                    .iter()
+                    .any(|api| api.eq_ignore_ascii_case(&name))
+        };
+        if issued.tls_usages()[0] && names.iter().any(is_taken) {
+            return Err("which has a name of the API servers or of a Service".to_owned());
         }
     }
     // After a power loss between two renames, the key is new already.

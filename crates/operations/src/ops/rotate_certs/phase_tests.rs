@@ -131,19 +131,31 @@ fn worker_gets_no_successor_for_stolen_credentials() {
             etcd: false,
         },
     );
-    let mut leaves = change.list_outdated(
-        TrustPhase::Sign,
-        &files,
-        FileOwner {
+    let list_replaced = |key, api_names| {
+        let owner = FileOwner {
             names: ["10.0.0.4", "w1"],
             roles,
-        },
-    );
-    leaves.retain(|leaf| leaf.key.is_ok());
-    assert_eq!(
-        Vec::from_iter(leaves.iter().map(|leaf| &leaf.path)),
-        ["/own"]
-    );
+            api_names,
+        };
+        let leaves = KeySuccession {
+            key,
+            is_back: false,
+        }
+        .list_outdated(TrustPhase::Sign, &files, owner);
+        Vec::from_iter(
+            leaves
+                .into_iter()
+                .filter(|leaf| leaf.key.is_ok())
+                .map(|leaf| leaf.path),
+        )
+    };
+    let of_etcd = RotatedKey {
+        purposes: [KeyPurpose::Etcd].into(),
+        ..key.clone()
+    };
+    let same_name = ["DNS:system:node:w1".to_owned()];
+    assert_eq!(list_replaced(&key, &[]), ["/own"]);
+    assert!(list_replaced(&of_etcd, &[]).is_empty() && list_replaced(&key, &same_name).is_empty());
     assert!(
         !change.may_hold_key(roles)
             && !change.may_hold_key(HostRoles {

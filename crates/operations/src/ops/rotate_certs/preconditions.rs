@@ -285,7 +285,9 @@ impl RotateContext {
         for change in self.list_changes(&state) {
             let readers = change.list_readers(TrustPhase::Trust);
             check_restarts(name, &host.machine, &readers)?;
-            self.check_leaves(host, change).map_err(refusal)?;
+            let hint = "give that component a certificate and a key of its own, or leave this CA out with --only";
+            self.check_leaves(host, change)
+                .map_err(|why| refusal(why).hint(hint))?;
             if readers.contains(&ComponentKind::Etcd) && self.identify_host(name).roles.etcd {
                 check_etcd(host)?;
             }

@@ -203,8 +203,13 @@ impl RotateContext {
         let (stranger, key) = make_stranger(&change.key.client_name)
             .ok_or_else(|| StepFailure::new("no test certificate can be made"))?;
         let identify = async |authority: &PemBlock| {
-            // A port may trust only the CA above it.
-            let chain = [authority];
+            // With all that a client could show: a port may trust only a CA above it.
+            let cross = change
+                .key
+                .cross
+                .iter()
+                .filter(|cross| cross.has_same_key(authority));
+            let chain = Vec::from_iter(cross.chain([authority]));
             if store.find_key(authority).is_some() {
                 let end = Timestamp::now() + SignedDuration::from_hours(1);
                 let leaf = store

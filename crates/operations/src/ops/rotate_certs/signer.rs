@@ -2,18 +2,16 @@
 
 use crate::engine::{StepFailure, host_files};
 use crate::facts::certs::credential_file::PemBlock;
-use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
+use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials, SIGNER_SUFFIX};
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::machine::locate_on_host;
 use kopsrun_cluster::machine::ComponentKind::ControllerManager;
 use kopsrun_cluster::machine::edit::replace_assignment;
 
-pub(super) const SUFFIX: &str = ".signer";
-
 /// A flag such as `--cluster-signing-cert-file`.
 pub(super) struct SignerFlag {
     name: String,
-    /// Without [`SUFFIX`].
+    /// Without [`SIGNER_SUFFIX`].
     value: String,
     /// Of the file with both CAs, among the host's credentials.
     pub(super) path: String,
@@ -34,19 +32,12 @@ pub(super) fn list_signer_flags(host: &HostCredentials) -> Vec<SignerFlag> {
         .iter()
         .filter(|(name, _)| name.starts_with("cluster-signing-") && name.ends_with("-cert-file"));
     let describe = |(name, now): &(String, String)| {
-        let value = now.trim_end_matches(SUFFIX);
-        let find = |value| {
-            Some(
-                host.find_named(&locate_on_host(config, value)?)?
-                    .0
-                    .trim_end_matches(SUFFIX),
-            )
-        };
+        let value = now.trim_end_matches(SIGNER_SUFFIX);
         Some(SignerFlag {
             name: name.clone(),
             value: value.to_owned(),
-            path: find(value).or_else(|| find(now))?.to_owned(),
-            copy: locate_on_host(config, &format!("{value}{SUFFIX}")),
+            path: host.find_named(&locate_on_host(config, value)?)?.0.clone(),
+            copy: locate_on_host(config, &format!("{value}{SIGNER_SUFFIX}")),
         })
     };
     flags.filter_map(describe).collect()
@@ -68,7 +59,7 @@ pub(super) fn edit_flags(
         let value = format!(
             "{}{}",
             flag.value,
-            if is_split(&flag) { SUFFIX } else { "" }
+            if is_split(&flag) { SIGNER_SUFFIX } else { "" }
         );
         if component.config.flag(&flag.name) == Some(&value) {
             continue;
