@@ -121,7 +121,7 @@ make_lab_client() {
 # It asks the member at the URL that it advertises, and with the host's names. Program and keys come as open files, so the host stays as it is.
 quirky_etcdctl() {
   [ $# -ge 2 ] || die "usage: lab etcdctl HOST ARGUMENTS"
-  local host=$1 url options=()
+  local host=$1 url options=() root files=("$STATE"/pki/lab/{ca,client,client-key}.pem)
   shift
   need_known "$host"
   running "$host" || die "$host is off"
@@ -131,8 +131,16 @@ quirky_etcdctl() {
     options=("--endpoints=${url%%,*}")
   fi
   [[ "${options[*]} $*" == *--endpoints=http://* ]] || options+=(--cacert=/proc/self/fd/4 --cert=/proc/self/fd/5 --key=/proc/self/fd/6)
+  # A rotation of the CA locks the lab's own client out.
+  root=$(host_dir "$host")/root
+  if [ -e "$root/etc/kubernetes/pki/etcd/ca.crt.history" ]; then
+    files=("$root"/etc/kubernetes/pki/etcd/{ca.crt,healthcheck-client.{crt,key}})
+  elif [ -e "$root$SSL/ca.pem.history" ]; then
+    files=("$root$SSL"/admin-*-key.pem)
+    files=("$root$SSL/ca.pem" "${files[0]%-key.pem}.pem" "${files[0]}")
+  fi
   GOGC=off GOMAXPROCS=1 ETCDCTL_API=3 inside "$host" /proc/self/fd/3 "${options[@]}" "$@" 3<"$STORE/etcd/$(cat "$STATE/etcd-version")/etcdctl" \
-    4<"$STATE/pki/lab/ca.pem" 5<"$STATE/pki/lab/client.pem" 6<"$STATE/pki/lab/client-key.pem"
+    4<"${files[0]}" 5<"${files[1]}" 6<"${files[2]}"
 }
 
 # What quirks change in the inventory, from standard input to standard output.
