@@ -95,6 +95,10 @@ fn endpoint_moves_from_a_node_over_two_balancers_to_local_ones() {
     for verb in ["kill", "on"] {
         lab.run(&[&[verb], &NODES[..5]].concat());
     }
+    // Beside other clusters, a cold start takes longer than the check waits.
+    for host in PLANES {
+        lab.sh(host, "curl -fsk -m 5 --retry 200 --retry-delay 2 --retry-all-errors https://127.0.0.1:6443/readyz");
+    }
     ClusterCheck::new(&cluster, &PLANES, &NODES[..5])
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("the reboots");
