@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 /// As OpenSSH.
 const MAX_DEPTH: usize = 16;
+/// The `glob` crate recurses for each part of a path: thousands would overflow the stack.
+const MAX_PATH_PARTS: usize = 128;
 
 /// Whom the files are asked about.
 #[derive(Debug, Clone)]
@@ -85,6 +87,11 @@ impl ConfigReader<'_> {
     }
 
     fn include(&mut self, pattern: &str, depth: usize) -> Result<(), String> {
+        if pattern.split('/').count() > MAX_PATH_PARTS {
+            return Err(format!(
+                "Include has a path of more than {MAX_PATH_PARTS} parts"
+            ));
+        }
         let path = match pattern.strip_prefix("~/") {
             Some(rest) => self.query.home.join(rest),
             None => self.folder.join(pattern),

@@ -261,6 +261,18 @@ proptest! {
 }
 
 #[test]
+fn include_with_thousands_of_parts_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("config");
+    std::fs::write(&file, format!("Include {}config*\n", "/../".repeat(4096))).unwrap();
+    let error = from_file(&file, folder.path(), "node1").unwrap_err();
+    assert!(
+        error.contains("config:1: Include has a path of more than"),
+        "{error}"
+    );
+}
+
+#[test]
 fn hostile_settings_are_read_or_refused() {
     let sample = b"Host node* !node2\n  User=\"a b\"\n  ProxyJump x@y:22\nMatch host a,b exec \"true\"\nInclude config*\n  Port 22 # c\n";
     let folder = tempfile::tempdir().unwrap();
