@@ -137,6 +137,32 @@ impl ChaosCluster {
         }
     }
 
+    /// Whatever the history has done to a rotation, it can be brought to its end.
+    fn finish_rotation(&mut self) -> Result<(), String> {
+        let has_keys = |host: &&str| {
+            self.cluster
+                .0
+                .attempt(&["sh", host, "test", "-e", "/var/lib/kopsrun-rotation"])
+                .code
+                == 0
+        };
+        if !PLANES.iter().any(has_keys) {
+            return Ok(());
+        }
+        let mut refusals = Vec::new();
+        // Once one of the two has dropped keys, the other is refused.
+        for end in ["--commit", "--back"] {
+            let outcome = self
+                .run_command(&["certs", "rotate", end].map(str::to_owned), None)
+                .expect("not killed");
+            if outcome.code == 0 {
+                return Ok(());
+            }
+            refusals.push(outcome.text);
+        }
+        Err(format!("the rotation has no end: {refusals:?}"))
+    }
+
     /// `--fenced` must be true: who types it powers the machine off for good.
     fn fence_hosts(&mut self) {
         for (host, fault) in &mut self.faults {
@@ -363,6 +389,7 @@ impl ChaosWorld for ChaosCluster {
     fn check_whole(&mut self) -> Result<(), String> {
         // A node that `recover` has put back may have a cordon or a taint of before.
         self.repair_by_hand();
+        self.finish_rotation()?;
         let cluster = &self.cluster;
         wait_for_replicas(cluster, "deployment/web", &self.replicas.to_string());
         wait_for_replicas(cluster, "statefulset/db", "1");
