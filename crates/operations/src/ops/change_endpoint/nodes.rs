@@ -1,7 +1,7 @@
 //! The nodes' part: the API servers' certificates, the local load balancers, the kubeconfigs.
 
 use super::{EndpointContext, format_address};
-use crate::engine::fan_out::{join_hosts, try_join_hosts};
+use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepCheck, StepFailure};
 use crate::facts::api_route::declared_endpoint::ServerAddress;
@@ -14,7 +14,7 @@ use crate::facts::urls::{host_and_port, is_loopback};
 use crate::facts::{control_plane, node};
 use crate::ops::configure::certificate::sign_with_names;
 use crate::steps::create::local_balancer;
-use crate::steps::reconfigure::replace_files::{FileReplacement, check_restarts, split_into_waves};
+use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves, check_restarts};
 use crate::steps::route::move_endpoint::reads_kubeconfig;
 use crate::steps::supervise::START_LIMIT;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -82,15 +82,12 @@ async fn check((context, hosts): &HostsToMove) -> Result<StepCheck, StepFailure>
 }
 
 async fn run((context, hosts): &HostsToMove) -> Result<(), StepFailure> {
-    for wave in split_into_waves(hosts) {
-        context.cx.check_cancelled()?;
-        let each = wave.iter().map(|host| Box::pin(context.move_node(host)));
-        join_hosts(each.collect())
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-    }
-    Ok(())
+    change_in_waves(
+        hosts,
+        async || context.cx.check_cancelled(),
+        async |host| context.move_node(host).await,
+    )
+    .await
 }
 
 impl EndpointContext {

@@ -4,7 +4,7 @@ use super::context::{RotateContext, RotationState};
 use super::leaves::PENDING_KEYS;
 use super::phase::TrustPhase;
 use super::{RotationGoal, signer};
-use crate::engine::fan_out::{join_hosts, try_join_hosts};
+use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepCheck, StepFailure};
 use crate::facts::certs::credential_file::{PemBlock, format_sections};
@@ -12,7 +12,7 @@ use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials, SI
 use crate::facts::certs::rotation::DIRECTORY;
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::status;
-use crate::steps::reconfigure::replace_files::{FileReplacement, split_into_waves};
+use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves};
 use crate::wording::list_some;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
@@ -79,18 +79,14 @@ async fn check((rotation, phase, hosts): &PhaseOnHosts) -> Result<StepCheck, Ste
 }
 
 async fn run((rotation, phase, hosts): &PhaseOnHosts) -> Result<(), StepFailure> {
-    for wave in split_into_waves(hosts) {
+    let before_wave = async || {
         rotation.cx.check_cancelled()?;
-        rotation.renew_lock().await?;
-        let each = wave
-            .iter()
-            .map(|host| Box::pin(rotation.change_host(host, *phase)));
-        join_hosts(each.collect())
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-    }
-    Ok(())
+        rotation.renew_lock().await
+    };
+    change_in_waves(hosts, before_wave, async |host| {
+        rotation.change_host(host, *phase).await
+    })
+    .await
 }
 
 impl RotateContext {

@@ -8,7 +8,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::rotation::KeyPurpose;
 use crate::facts::machine::read_machine;
-use crate::steps::reconfigure::replace_files::split_into_waves;
+use crate::steps::reconfigure::replace_files::change_in_waves;
 use crate::tools::sign_certs;
 use crate::wording::list_some;
 use base64::Engine as _;
@@ -120,16 +120,13 @@ impl RotateContext {
     /// A kubelet would keep a token for most of an hour. After a restart it asks for new ones.
     pub(super) async fn refresh_tokens(&self) -> Result<(), StepFailure> {
         let hosts = self.find_old_tokens(&self.list_node_hosts()).await?;
-        for wave in split_into_waves(&hosts) {
-            self.cx.check_cancelled()?;
-            let each = wave.iter().map(async |host| {
-                let remote = self.cx.site.host(host).await?;
-                self.prepare_replacement(&remote, TrustPhase::Sign)
-                    .run(&[], [Kubelet].into())
-                    .await
-            });
-            try_join_hosts(each.collect()).await?;
-        }
+        let restart = async |host: &str| {
+            let remote = self.cx.site.host(host).await?;
+            self.prepare_replacement(&remote, TrustPhase::Sign)
+                .run(&[], [Kubelet].into())
+                .await
+        };
+        change_in_waves(&hosts, async || self.cx.check_cancelled(), restart).await?;
         let look = async || {
             let left = self.find_old_tokens(&hosts).await?;
             Ok(left

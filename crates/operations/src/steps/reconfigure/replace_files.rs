@@ -3,6 +3,7 @@
 //! The host notes the restarts before the first rename, so any later run finishes them.
 
 use super::Reconfigure;
+use crate::engine::fan_out::join_hosts;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::configuration::update::FileUpdate;
@@ -66,9 +67,19 @@ pub(crate) fn check_restarts(
 }
 
 /// The first host alone, then a tenth at a time. A kubelet's restart stops no pod, but one that fails takes its node away.
-pub(crate) fn split_into_waves(hosts: &[String]) -> impl Iterator<Item = &[String]> {
+/// `before_wave` may refuse to go on. A wave is finished also where one of its hosts fails.
+pub(crate) async fn change_in_waves(
+    hosts: &[String],
+    before_wave: impl AsyncFn() -> Result<(), StepFailure>,
+    change: impl AsyncFn(&str) -> Result<(), StepFailure>,
+) -> Result<(), StepFailure> {
     let (first, others) = hosts.split_at(hosts.len().min(1));
-    std::iter::once(first).chain(others.chunks((hosts.len() / 10).max(1)))
+    for wave in std::iter::once(first).chain(others.chunks((hosts.len() / 10).max(1))) {
+        before_wave().await?;
+        let results = join_hosts(wave.iter().map(|host| Box::pin(change(host))).collect()).await;
+        results.into_iter().collect::<Result<(), _>>()?;
+    }
+    Ok(())
 }
 
 impl FileReplacement<'_> {
