@@ -13,7 +13,7 @@ use std::hash::{BuildHasher, RandomState};
 static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
 
 pub(super) const KEYS: &[u8] = b"key";
-const META: &[u8] = b"meta";
+pub(super) const META: &[u8] = b"meta";
 const MEMBERS: &[u8] = b"members";
 
 /// The key figures of an etcd database.

@@ -3,6 +3,7 @@
 mod bbolt;
 mod check;
 mod growing_file;
+pub mod history;
 mod import;
 mod keyspace;
 pub mod objects;

@@ -2,7 +2,7 @@
 
 use super::bbolt::{BoltError, BoltFile, BoltVisitor};
 use super::check::SEAL;
-use super::keyspace::{KEYS, read, resource};
+use super::keyspace::{KEYS, KeyChange, read, resource};
 use crate::secrets_at_rest::{ProviderKey, key_of_value};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -51,7 +51,7 @@ pub fn find(path: &Path, wanted: &[Vec<u8>]) -> Result<ObjectLookup, BoltError> 
     })
 }
 
-fn walk(path: &Path, visit: &mut dyn BoltVisitor) -> Result<(), BoltError> {
+pub(super) fn walk(path: &Path, visit: &mut dyn BoltVisitor) -> Result<(), BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let file = File::open(path).map_err(reading)?;
     let size = file.metadata().map_err(reading)?.len();
@@ -118,8 +118,32 @@ pub fn diff(
     first: &Path,
     second: &Path,
 ) -> Result<BTreeMap<String, ResourceDifference>, BoltError> {
-    let then = latest(first)?;
-    let mut now = latest(second)?;
+    let hash = |change: &KeyChange<'_>| {
+        Ok(Sha256::digest(change.value()?.value)
+            .first_chunk::<16>()
+            .copied())
+    };
+    Ok(compare_keys(latest(first, hash)?, latest(second, hash)?))
+}
+
+/// Compares a snapshot with a later state of the same etcd. `now`: each key with the revision of its last write.
+///
+/// # Errors
+/// The file can't be read as a snapshot.
+pub fn diff_revisions(
+    path: &Path,
+    now: BTreeMap<Vec<u8>, i64>,
+) -> Result<BTreeMap<String, ResourceDifference>, BoltError> {
+    Ok(compare_keys(
+        latest(path, |change| Ok(change.revision))?,
+        now,
+    ))
+}
+
+fn compare_keys<T: PartialEq>(
+    then: BTreeMap<Vec<u8>, T>,
+    mut now: BTreeMap<Vec<u8>, T>,
+) -> BTreeMap<String, ResourceDifference> {
     let mut found: BTreeMap<String, ResourceDifference> = BTreeMap::new();
     for (key, value) in then {
         let text = String::from_utf8_lossy(&key).into_owned();
@@ -133,23 +157,30 @@ pub fn diff(
         let text = String::from_utf8_lossy(&key).into_owned();
         found.entry(resource(&key)).or_default().added.push(text);
     }
-    Ok(found)
+    found
 }
 
-/// Hashes of the values of all keys at the latest revision.
-fn latest(path: &Path) -> Result<BTreeMap<Vec<u8>, [u8; 16]>, BoltError> {
-    let mut all = LatestKeys::default();
+/// What stands for a value in a comparison.
+type ValueDigest<T> = fn(&KeyChange<'_>) -> Result<T, BoltError>;
+
+/// All keys at the latest revision.
+fn latest<T>(path: &Path, digest: ValueDigest<T>) -> Result<BTreeMap<Vec<u8>, T>, BoltError> {
+    let mut all = LatestKeys {
+        keys: false,
+        digest,
+        values: BTreeMap::new(),
+    };
     walk(path, &mut all)?;
     Ok(all.values)
 }
 
-#[derive(Default)]
-struct LatestKeys {
+struct LatestKeys<T> {
     keys: bool,
-    values: BTreeMap<Vec<u8>, [u8; 16]>,
+    digest: ValueDigest<T>,
+    values: BTreeMap<Vec<u8>, T>,
 }
 
-impl BoltVisitor for LatestKeys {
+impl<T> BoltVisitor for LatestKeys<T> {
     fn bucket(&mut self, name: &[u8]) {
         self.keys = name == KEYS;
     }
@@ -162,10 +193,8 @@ impl BoltVisitor for LatestKeys {
             self.values.remove(&change.key);
             return Ok(());
         }
-        let hash = Sha256::digest(change.value()?.value);
-        let mut half = [0; 16];
-        half.copy_from_slice(&hash[..16]);
-        self.values.insert(change.key, half);
+        let digest = (self.digest)(&change)?;
+        self.values.insert(change.key, digest);
         Ok(())
     }
 }

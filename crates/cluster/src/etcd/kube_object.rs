@@ -65,6 +65,38 @@ pub fn object(value: &[u8]) -> Option<KubeObject> {
     })
 }
 
+/// What an object's metadata say about its end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LifecycleMarks {
+    pub is_terminating: bool,
+    pub has_owner: bool,
+}
+
+/// Of protobuf, or of the JSON of a custom resource. None where the value is encrypted.
+pub fn read_marks(value: &[u8]) -> Option<LifecycleMarks> {
+    #[derive(serde::Deserialize)]
+    struct JsonObjectHead {
+        metadata: BTreeMap<String, Option<serde::de::IgnoredAny>>,
+    }
+    let Some(envelope) = value.strip_prefix(MAGIC) else {
+        let metadata = serde_json::from_slice::<JsonObjectHead>(value)
+            .ok()?
+            .metadata;
+        let has = |field| metadata.get(field).is_some_and(Option::is_some);
+        return Some(LifecycleMarks {
+            is_terminating: has("deletionTimestamp"),
+            has_owner: has("ownerReferences"),
+        });
+    };
+    let metadata = StoredKubeObject::decode(&*ObjectEnvelope::decode(envelope).ok()?.raw)
+        .ok()?
+        .metadata?;
+    Some(LifecycleMarks {
+        is_terminating: metadata.deletion_timestamp.is_some(),
+        has_owner: !metadata.owner_references.is_empty(),
+    })
+}
+
 /// The entries whose names are text.
 fn pairs(entries: Vec<MapEntry>) -> impl Iterator<Item = (String, Vec<u8>)> {
     let entries = entries.into_iter();

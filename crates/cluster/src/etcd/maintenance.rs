@@ -5,6 +5,7 @@ use crate::etcd::etcd_client::{CALL, EtcdCluster};
 use crate::etcd::member::EtcdMember;
 use etcd_client::{AlarmAction, AlarmType, CompactionOptions, GetOptions};
 use futures::stream::{self, StreamExt, TryStreamExt};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -98,6 +99,34 @@ impl EtcdCluster {
             Ok(_) => Ok(false),
             Err(error) if error.message_contains("has been compacted") => Ok(true),
             Err(error) => Err(error),
+        }
+    }
+
+    /// Returns each key with the revision of its last write, all at one moment. No value is transferred.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
+    pub async fn list_key_revisions(&self) -> Result<BTreeMap<Vec<u8>, i64>, EtcdError> {
+        let options = &GetOptions::new()
+            .with_from_key()
+            .with_keys_only()
+            .with_limit(5000)
+            .with_revision(self.revision().await?);
+        let mut all = BTreeMap::<Vec<u8>, i64>::new();
+        loop {
+            let from = &[all.keys().next_back().map_or(&[][..], Vec::as_slice), &[0]].concat();
+            let read = self.call_any_member("list the keys", CALL, |mut client| async move {
+                client.get(from.clone(), Some(options.clone())).await
+            });
+            let (page, before) = (read.await?, all.len());
+            all.extend(
+                page.kvs()
+                    .iter()
+                    .map(|pair| (pair.key().to_vec(), pair.mod_revision())),
+            );
+            if !page.more() || all.len() == before {
+                return Ok(all);
+            }
         }
     }
 

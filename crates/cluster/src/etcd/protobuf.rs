@@ -96,10 +96,14 @@ pub(super) struct StoredObjectMeta {
     pub namespace: Vec<u8>,
     #[prost(bytes = "vec", tag = "5")]
     pub uid: Vec<u8>,
+    #[prost(bytes = "vec", optional, tag = "9")]
+    pub deletion_timestamp: Option<Vec<u8>>,
     #[prost(message, repeated, tag = "11")]
     pub labels: Vec<MapEntry>,
     #[prost(message, repeated, tag = "12")]
     pub annotations: Vec<MapEntry>,
+    #[prost(bytes = "vec", repeated, tag = "13")]
+    pub owner_references: Vec<Vec<u8>>,
 }
 
 /// corev1.ConfigMap
