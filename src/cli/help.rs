@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn summaries_are_short_imperatives() {
         const VERBS: &str = "Add Back Check Clear Compact Compare Convert Copy Cordon Create Decrypt Defragment Delete Dismiss Edit \
-            Encrypt Explain Export Extract Forward Gather Generate Heal Import Inspect Install List Mark Monitor Open Pause Print \
+            Encrypt Explain Export Extract Forward Gather Generate Heal Import Inspect Install List Mark Monitor Open Pause Power Print \
             Promote Re-encrypt Rebuild Recover Remove Renew Replace Replay Restore Resume Run Save Schedule Serve Set Show Start Take \
             Transfer Trust Upgrade Verify Write Cancel Change Manage Watch";
         let mut wrong = Vec::new();

@@ -27,6 +27,7 @@ mod etcd_upgrade;
 mod etcd_versions;
 mod every_operation;
 mod faults;
+mod fencing;
 mod healing;
 mod hints;
 mod hostile_agent;

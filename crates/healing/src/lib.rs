@@ -12,7 +12,6 @@
 //! assert_eq!(settings.mode, HealMode::Plan);
 //! ```
 
-pub mod clouds;
 pub mod environment;
 pub mod import_settings;
 pub mod leader_election;
@@ -30,6 +29,7 @@ pub mod settings;
 mod startup;
 pub mod state_store;
 
+pub use kopsrun_power::clouds;
 pub use probes::IGNORE;
 pub use remediation::SpawnCommand;
 pub use reporter::describe;

@@ -3,12 +3,13 @@
 mod diff;
 mod drain;
 mod edit;
+mod fence;
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Cordon, drain, label, taint and compare nodes
+/// Cordon, drain, fence, label, taint and compare nodes
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
@@ -25,6 +26,10 @@ enum NodeCommand {
     Uncordon(edit::NodesArgs),
     Diff(diff::DiffNodesArgs),
     Drain(drain::DrainArgs),
+    /// Power a node off, so that its pods and volumes move
+    Fence(fence::FenceArgs),
+    /// Power a fenced node on, and put it back into service
+    Unfence(fence::FenceArgs),
     Label(edit::LabelArgs),
     Taint(edit::TaintArgs),
 }
@@ -35,6 +40,8 @@ pub(super) fn run(args: &NodeArgs, context: &CommandContext) -> Result<u8, CliFa
         NodeCommand::Uncordon(args) => edit::cordon(args, false, context),
         NodeCommand::Diff(args) => diff::run(args, context),
         NodeCommand::Drain(args) => drain::run(args, context),
+        NodeCommand::Fence(args) => fence::run(args, true, context),
+        NodeCommand::Unfence(args) => fence::run(args, false, context),
         NodeCommand::Label(args) => edit::label(args, context),
         NodeCommand::Taint(args) => edit::taint(args, context),
     }

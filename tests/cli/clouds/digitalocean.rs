@@ -139,6 +139,7 @@ impl DigitalOceanStandIn {
             .unwrap_or_default();
         match (action, *status) {
             ("reboot" | "power_cycle", "active") | ("power_on", "off") => *status = "active",
+            ("power_off", "active") => *status = "off",
             other => wrong.push(format!("the action {other:?}")),
         }
         ApiReply::new(

@@ -248,6 +248,20 @@ async fn a_node_cant_choose_the_machine_of_another() {
 }
 
 #[tokio::test]
+async fn droplets_are_powered_off_and_on() {
+    let api = start(2).await;
+    let (cloud, machine) = (open(&api.url), api.with(|cloud| cloud.machine(0)));
+    for (is_on, state) in [(false, PowerState::Stopped), (true, PowerState::Running)] {
+        cloud.set_power(&machine, is_on).await.unwrap();
+        let mut states = Vec::new();
+        for _ in 0..5 {
+            states.push(cloud.power(&machine).await.unwrap());
+        }
+        assert_eq!(states.pop(), Some(state));
+    }
+}
+
+#[tokio::test]
 async fn droplets_are_looked_at_and_rebooted() {
     let api = start(2).await;
     let cloud = open(&api.url);

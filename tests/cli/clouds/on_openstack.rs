@@ -366,6 +366,20 @@ async fn a_token_is_renewed_once() {
 }
 
 #[tokio::test]
+async fn servers_are_powered_off_and_on() {
+    let api = start().await;
+    let (cloud, machine) = (open(&api.url), api.with(|cloud| cloud.machine(4)));
+    for (is_on, state) in [(false, PowerState::Stopped), (true, PowerState::Running)] {
+        cloud.set_power(&machine, is_on).await.unwrap();
+        let mut states = Vec::new();
+        for _ in 0..5 {
+            states.push(cloud.power(&machine).await.unwrap());
+        }
+        assert_eq!(states.pop(), Some(state));
+    }
+}
+
+#[tokio::test]
 async fn a_reboot_that_goes_on_is_not_repeated() {
     let api = start().await;
     let cloud = open(&api.url);

@@ -42,13 +42,13 @@ heal:
 "#;
 
 /// A daemon in the background. What it logs lies in a file.
-struct HealDaemon {
+pub struct HealDaemon {
     child: Child,
     log: String,
 }
 
 impl HealDaemon {
-    fn start(cluster: &KubeCluster, name: &str, settings: &str) -> Self {
+    pub fn start(cluster: &KubeCluster, name: &str, settings: &str) -> Self {
         Self::with(cluster, name, settings, &[])
     }
 
@@ -68,12 +68,12 @@ impl HealDaemon {
         }
     }
 
-    fn said(&self) -> String {
+    pub fn said(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
     #[track_caller]
-    fn until_said(&self, words: &str) {
+    pub fn until_said(&self, words: &str) {
         let begin = Instant::now();
         while !self.said().contains(words) {
             let late = begin.elapsed() > Duration::from_secs(120);
@@ -82,7 +82,7 @@ impl HealDaemon {
         }
     }
 
-    fn kill(mut self) {
+    pub fn kill(mut self) {
         self.child.kill().expect("SIGKILL");
         self.child.wait().expect("it ends");
     }

@@ -287,7 +287,7 @@ pub fn can_help(step: &RemedyStep, observation: &NodeObservation, fault: Failure
         RemedyKind::RestartService(_) | RemedyKind::Playbook(_) => open,
         RemedyKind::Reboot(cloud) => needed && (open || cloud.is_some()),
         RemedyKind::Reprovision => needed && open,
-        RemedyKind::Replace(_) => needed,
+        RemedyKind::Fence { .. } | RemedyKind::Replace(_) => needed,
         RemedyKind::Notify => true,
     }
 }

@@ -2,7 +2,7 @@
 
 mod replace_machine;
 
-use super::clouds::{CloudMachine, CloudProvider};
+use super::clouds::CloudProvider;
 use super::policy::{
     ActionResult, AppliedChanges, FleetState, HealingAction, NodeIncident, describe_closed_window,
     describe_pause,
@@ -14,14 +14,15 @@ use super::settings::{
 use super::state_store::{HealingStateStore, MARK};
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, machine_id};
+use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::NullSink;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::{StepFailure, WaitControl};
 use kopsrun_operations::facts::controllers;
 use kopsrun_operations::facts::etcd::status;
-use kopsrun_operations::facts::node::{self, parse_labels as written};
+use kopsrun_operations::facts::fence::describe_machine;
+use kopsrun_operations::facts::node::parse_labels as written;
 use kopsrun_operations::steps::taints::retaint;
 use kopsrun_operations::steps::{drain, members};
 use replace_machine::retry_until_stored;
@@ -298,6 +299,7 @@ impl Remediator {
                     .await
             }
             RemedyKind::Reprovision => self.reprovision(sick_node).await,
+            RemedyKind::Fence { power_on } => self.fence_machine(sick_node, *power_on).await,
         }
     }
 
@@ -341,6 +343,22 @@ impl Remediator {
         let kept_off = self.keep_off(sick_node).await;
         let ended = ended?;
         kept_off.map(|_| ended)
+    }
+
+    async fn fence_machine(
+        &self,
+        sick_node: &RemediationTarget<'_>,
+        power_on: bool,
+    ) -> Result<ActionResult, StepFailure> {
+        let host = host(sick_node)?;
+        if let Some(objection) = self.find_objection(sick_node, StepKind::Fence).await {
+            return Ok(objection);
+        }
+        for verb in std::iter::once("fence").chain(power_on.then_some("unfence")) {
+            self.launch(["node", verb, host, "--yes"].map(str::to_owned).into())
+                .await?;
+        }
+        Ok(ActionResult::Done)
     }
 
     async fn launch(&self, words: Vec<String>) -> Result<ActionResult, StepFailure> {
@@ -392,7 +410,7 @@ impl Remediator {
             let node = self.node(sick_node.name).await?;
             let cloud = self.cloud(cloud)?;
             cloud
-                .reboot(&machine(&node))
+                .reboot(&describe_machine(&node))
                 .await
                 .map_err(|e| StepFailure::new(e.to_string()))?;
             return Ok(ActionResult::Done);
@@ -496,7 +514,9 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
             Some(step) => match step.remedy {
                 // Its end may have to wait for the API server.
                 RemedyKind::Replace(_) => step.wait.saturating_add(PROCESS),
-                RemedyKind::Playbook(_) | RemedyKind::Reprovision => PROCESS,
+                RemedyKind::Playbook(_) | RemedyKind::Fence { .. } | RemedyKind::Reprovision => {
+                    PROCESS
+                }
                 _ => SignedDuration::ZERO,
             },
             None => SignedDuration::ZERO,
@@ -509,15 +529,4 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
 fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {
     let why = || StepFailure::new(format!("{} is not in the inventory", sick_node.name));
     sick_node.host.ok_or_else(why)
-}
-
-fn machine(node: &Node) -> CloudMachine {
-    CloudMachine {
-        node: node::name(node).to_owned(),
-        provider_id: node.spec.as_ref().and_then(|spec| spec.provider_id.clone()),
-        machine_id: machine_id(node).map(str::to_owned),
-        addresses: node::addresses(node).map(str::to_owned).collect(),
-        control_plane: node::is_plane(node),
-        labels: node.metadata.labels.clone().unwrap_or_default(),
-    }
 }

@@ -1,7 +1,7 @@
 //! A cloud puts another machine in the place of a node's. It takes minutes, and the cloud, the API server and this daemon may each be
 //! away for a while meanwhile.
 
-use super::{CLOUD, RemediationTarget, Remediator, machine};
+use super::{CLOUD, RemediationTarget, Remediator, describe_machine};
 use crate::clouds::{CloudMachine, CloudProvider, PowerState, ReplacementStage};
 use crate::policy::{ActionResult, FleetState};
 use crate::settings::StepKind;
@@ -90,7 +90,7 @@ impl Remediator {
             ..CloudMachine::default()
         };
         let mut order = ReplacementRequest {
-            machine: node.as_ref().map_or_else(without_node, machine),
+            machine: node.as_ref().map_or_else(without_node, describe_machine),
             ticket: slot.and_then(|slot| slot.ticket.clone()),
             is_kept: true,
             is_sent: false,

@@ -43,7 +43,12 @@ fn utc() -> String {
 }
 
 fn disruptive() -> Vec<StepKind> {
-    vec![StepKind::Reboot, StepKind::Reprovision, StepKind::Replace]
+    vec![
+        StepKind::Reboot,
+        StepKind::Fence,
+        StepKind::Reprovision,
+        StepKind::Replace,
+    ]
 }
 
 impl MaintenanceWindow {

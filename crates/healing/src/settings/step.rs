@@ -16,6 +16,7 @@ pub enum StepKind {
     RestartService,
     Playbook,
     Reboot,
+    Fence,
     Reprovision,
     Replace,
     Notify,
@@ -28,6 +29,7 @@ impl fmt::Display for StepKind {
             Self::RestartService => "restart-service",
             Self::Playbook => "playbook",
             Self::Reboot => "reboot",
+            Self::Fence => "fence",
             Self::Reprovision => "reprovision",
             Self::Replace => "replace",
             Self::Notify => "notify",
@@ -54,6 +56,8 @@ pub enum RemedyKind {
     Playbook(PathBuf),
     /// Over SSH, or by the cloud of this name where the host can't be reached.
     Reboot(Option<String>),
+    /// `kopsrun node fence`; with `power_on`, `node unfence` after it.
+    Fence { power_on: bool },
     /// `kopsrun replace-node`, on the same machine or the one that takes its place in the inventory.
     Reprovision,
     /// By the cloud of this name.
@@ -68,6 +72,7 @@ impl RemedyKind {
             Self::RestartService(_) => StepKind::RestartService,
             Self::Playbook(_) => StepKind::Playbook,
             Self::Reboot(_) => StepKind::Reboot,
+            Self::Fence { .. } => StepKind::Fence,
             Self::Reprovision => StepKind::Reprovision,
             Self::Replace(_) => StepKind::Replace,
             Self::Notify => StepKind::Notify,
@@ -81,6 +86,7 @@ impl fmt::Display for RemedyKind {
             Self::RestartService(unit) => write!(f, "restart {unit}"),
             Self::Playbook(path) => write!(f, "run {}", path.display()),
             Self::Reboot(_) => f.write_str("reboot the machine"),
+            Self::Fence { .. } => f.write_str("fence the machine"),
             Self::Reprovision => f.write_str("reprovision the node"),
             Self::Replace(cloud) => write!(f, "replace the machine through {cloud}"),
             Self::Notify => f.write_str("notify operators"),
@@ -99,6 +105,12 @@ struct RestartRemedy {
     cloud: Option<String>,
 }
 
+#[derive(Debug, Default, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+struct FenceRemedy {
+    power_on: bool,
+}
+
 /// As it is written: the remedy's name is a key, and exactly one may be there.
 #[derive(Debug, Default, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
@@ -109,6 +121,8 @@ struct RemedyStepText {
     playbook: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reboot: Option<RestartRemedy>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fence: Option<FenceRemedy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reprovision: Option<NoRemedySettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,6 +156,9 @@ impl TryFrom<RemedyStepText> for RemedyStep {
             written
                 .reboot
                 .map(|reboot| RemedyKind::Reboot(reboot.cloud)),
+            written
+                .fence
+                .map(|FenceRemedy { power_on }| RemedyKind::Fence { power_on }),
             written.reprovision.map(|_| RemedyKind::Reprovision),
             written.replace.map(RemedyKind::Replace),
             written.notify.map(|_| RemedyKind::Notify),
@@ -154,7 +171,7 @@ impl TryFrom<RemedyStepText> for RemedyStep {
                 ready_too: written.ready_too,
             }),
             _ => Err(
-                "a step needs exactly one of restart-service, playbook, reboot, reprovision, replace and notify"
+                "a step needs exactly one of restart-service, playbook, reboot, fence, reprovision, replace and notify"
                     .to_owned(),
             ),
         }
@@ -172,6 +189,7 @@ impl From<RemedyStep> for RemedyStepText {
             RemedyKind::RestartService(unit) => written.restart_service = Some(unit),
             RemedyKind::Playbook(path) => written.playbook = Some(path),
             RemedyKind::Reboot(cloud) => written.reboot = Some(RestartRemedy { cloud }),
+            RemedyKind::Fence { power_on } => written.fence = Some(FenceRemedy { power_on }),
             RemedyKind::Reprovision => written.reprovision = Some(NoRemedySettings {}),
             RemedyKind::Replace(cloud) => written.replace = Some(cloud),
             RemedyKind::Notify => written.notify = Some(NoRemedySettings {}),

@@ -118,6 +118,19 @@ impl From<std::io::Error> for OperationStop {
 }
 
 impl StepsEnd {
+    /// For an operation that undoes nothing, and is typed again instead of resumed.
+    pub(crate) fn into_report_without_resume(self, done: OperationReport) -> OperationReport {
+        match self.failure {
+            None => done,
+            Some((_, why)) if self.end == RunEnd::Interrupted => {
+                OperationReport::from_interruption(why)
+            }
+            Some((_, why)) => {
+                OperationReport::failed(why).hint("fix the cause, then run the command again")
+            }
+        }
+    }
+
     /// `done` where all steps are. Otherwise the failure, and how to go on. `undone` says what is true when everything was taken back.
     pub(crate) fn into_report(
         self,

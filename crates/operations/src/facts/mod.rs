@@ -13,6 +13,7 @@ pub(crate) mod copy_binary;
 pub(crate) mod encryption;
 pub(crate) mod encryption_faults;
 pub mod etcd;
+pub mod fence;
 pub(crate) mod host;
 pub mod kubelet;
 pub(crate) mod kubespray_variables;

@@ -6,6 +6,7 @@ pub mod change_endpoint;
 mod child_run;
 pub mod configure;
 pub(crate) mod driver;
+pub mod fence_node;
 pub mod patch;
 pub mod rebuild;
 pub mod recover_etcd;
@@ -18,6 +19,7 @@ pub mod restore_etcd;
 pub mod rotate_certs;
 pub mod rotate_secrets;
 pub mod start_etcd;
+pub mod unfence_node;
 pub mod update_etcd_servers;
 pub mod upgrade;
 pub mod upgrade_etcd;
@@ -83,6 +85,7 @@ define_requests! {
     ChangeEndpoint(change_endpoint::EndpointOptions),
     ChangeMembers(members::MemberChange),
     Configure(configure::ConfigureOptions),
+    FenceNode(fence_node::FenceOptions),
     Patch(patch::PatchOptions),
     Rebuild(rebuild::RebuildOptions),
     Recover(recovery::RecoverOptions),
@@ -94,6 +97,7 @@ define_requests! {
     RotateCerts(rotate_certs::RotateCertsOptions),
     RotateSecrets(rotate_secrets::RotateOptions),
     StartEtcd(start_etcd::ColdstartOptions),
+    UnfenceNode(unfence_node::UnfenceOptions),
     UpdateEtcdServers(update_etcd_servers::EtcdServersOptions),
     Upgrade(upgrade::UpgradeOptions),
     UpgradeEtcd(upgrade_etcd::EtcdUpgradeOptions),

@@ -5,6 +5,7 @@ pub(crate) mod closed_ports;
 pub mod create;
 pub(crate) mod credentials;
 pub mod drain;
+pub(crate) mod fence;
 pub mod host_key;
 pub(crate) mod inspect_machine;
 pub mod join;

@@ -43,13 +43,13 @@ impl RecoverOptions {
         cx: &RunContext,
     ) -> Result<OperationReport, OperationStop> {
         let mut done = RecoveryProgress::default();
-        let ended = self.repeat_actions(cx, &mut done).await;
+        let ended = self.clone().repeat_actions(cx, &mut done).await;
         let report = ended.or_else(OperationStop::into_report)?;
         Ok(child_run::report_failure(cx, report, !done.actions.is_empty()).hints(done.hints))
     }
 
     async fn repeat_actions(
-        &self,
+        &mut self,
         cx: &RunContext,
         done: &mut RecoveryProgress,
     ) -> Result<OperationReport, OperationStop> {
@@ -86,6 +86,9 @@ impl RecoverOptions {
                 let why = StepFailure::new(why).hint("find the cause: kopsrun doctor");
                 return Ok(OperationReport::failed(why));
             }
+            if replaces_data {
+                Box::pin(self.fence_unreachable(cx)).await?;
+            }
             let report = self.run_action(cx, &action).await?;
             if report.end != RunEnd::Done || cx.mode.plan_only {
                 return Ok(report);
@@ -94,6 +97,9 @@ impl RecoverOptions {
                 None,
                 format!("done: {}", report.message.unwrap_or_default()),
             );
+            if replaces_data && let Err(why) = Box::pin(self.taint_fenced_nodes(cx)).await {
+                cx.warn(None, format!("the fenced nodes have no out-of-service taint, so their pods may not move: {why}"));
+            }
             let command = format!("kopsrun {action}");
             done.hints.retain(|hint| !hint.ends_with(&command));
             done.hints.extend(report.next);
@@ -204,7 +210,7 @@ impl RecoverOptions {
     }
 }
 
-fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
+pub(super) fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
     ChildRun {
         request,
         is_confirmed,

@@ -3,6 +3,7 @@
 
 mod carry_out;
 mod certificates;
+mod fence_hosts;
 mod nodes;
 mod with_quorum;
 mod without_quorum;
@@ -141,6 +142,10 @@ pub(crate) async fn assess(
         facts.with_quorum(&mut plan).await?;
     } else {
         let action = facts.without_quorum(&census.members, &mut plan.notes).await;
+        // Those with a fence device are powered off before the action.
+        if action.is_ok() && !facts.remotes.is_empty() {
+            closed.retain(|(host, _)| !crate::facts::fence::has_device(site, host));
+        }
         if let Some(why) =
             refuse_unreachable(closed).filter(|_| action != Ok(RecoveryAction::Coldstart))
         {

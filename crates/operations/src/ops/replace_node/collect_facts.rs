@@ -203,10 +203,15 @@ async fn is_the_same(
                 "{node} has no machine that could replace it: {why}"
             ));
             failure.hints = why.hints;
+            let (first, fenced) = if crate::facts::fence::has_device(site, node) {
+                ("have it powered off", "")
+            } else {
+                ("power it off", " --fenced")
+            };
             Err(failure
                 .hint(format!("start a new machine at its address, then: kopsrun replace-node {node} --accept-new-host-key {node}"))
-                .hint(format!("or power the old one off, and use another host: kopsrun replace-node {node} --with NEWNODE --fenced"))
-                .hint(format!("or power it off, and do without it: kopsrun remove-node {node} --fenced")))
+                .hint(format!("or {first}, and use another host: kopsrun replace-node {node} --with NEWNODE{fenced}"))
+                .hint(format!("or {first}, and do without it: kopsrun remove-node {node}{fenced}")))
         }
     }
 }

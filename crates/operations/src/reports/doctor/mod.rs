@@ -2,6 +2,7 @@
 //! Changes nothing and needs no lock.
 
 mod cluster;
+mod fence;
 mod layout;
 mod machine;
 
@@ -161,14 +162,16 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             }
         }
     }
+    let hosts = Vec::from_iter(
+        seen.iter()
+            .filter(|(_, one)| one.root)
+            .map(|(host, _)| host.as_str()),
+    );
     if overview.kubernetes.is_some() {
-        let hosts = Vec::from_iter(
-            seen.iter()
-                .filter(|(_, one)| one.root)
-                .map(|(host, _)| host.as_str()),
-        );
         let view = overview.etcd.as_ref().map(|etcd| &etcd.view);
         findings.extend(Box::pin(workloads::check(site, &hosts, view)).await);
+    } else {
+        findings.extend(Box::pin(fence::check_devices(site, &[], &hosts)).await);
     }
     findings.extend(cluster::check_cluster(
         site,

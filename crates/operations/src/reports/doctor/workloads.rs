@@ -46,7 +46,10 @@ pub(super) async fn check(
             )
         };
         let likeness = super::check_likeness(site, hosts, &nodes);
-        let (machines, cluster, drift) = tokio::join!(machines, cluster, likeness);
+        let devices = Box::pin(super::fence::check_devices(site, &nodes, hosts));
+        let (machines, cluster, drift, devices) =
+            tokio::join!(machines, cluster, likeness, devices);
+        findings.extend(devices);
         findings.extend(drift);
         let (pods, webhooks, volumes) = cluster?;
         let unlisted = Vec::from_iter(check_inventory(site, &nodes));

@@ -54,6 +54,7 @@ impl RemoveFindings {
             notes: Vec::new(),
             context: Arc::new(context),
             for_events: None,
+            fence: None,
             routes,
         }
     }

@@ -29,8 +29,9 @@ use crate::facts::machine::{check_node_layout, refuse_obstacles};
 use crate::facts::node::{self, api, own_machine};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::pod_label;
-use crate::facts::{concurrent_maintenance, control_plane, recent_backup};
+use crate::facts::{concurrent_maintenance, control_plane, fence, recent_backup};
 use crate::steps::drain;
+use crate::steps::fence::HostFence;
 use crate::steps::maintenance_cordon;
 use crate::steps::route::{self, RouteFindings};
 use futures::future::join_all;
@@ -111,6 +112,8 @@ pub(crate) struct RemoveFindings {
     context: Arc<RemoveContext>,
     for_events: Option<Arc<etcd_membership::EventsMembership>>,
     routes: RouteFindings,
+    /// Powers off the unreachable machine.
+    fence: Option<Arc<HostFence>>,
 }
 
 impl RemoveFindings {
@@ -161,6 +164,19 @@ pub(crate) async fn observe(
     let (facts, remote, membership) = collect_facts(cx, &options, kube, nodes).await?;
     plan::check_rules(&facts, &options)?;
     let mut notes = Vec::new();
+    let mut fence = None;
+    if facts.will_be_fenced {
+        let found = node::find(&cx.site, nodes, &options.node).map(|node| (kube, node));
+        fence = HostFence::observe(cx, &options.node, found, false).await?;
+    }
+    if let Some(fence) = &fence {
+        let by_hand =
+            "or power the machine off by hand, then confirm that with this option: --fenced";
+        notes = fence
+            .check_device()
+            .await
+            .map_err(|why| why.hint(by_hand))?;
+    }
     if facts.membership.is_some()
         && !facts.machine_is_gone()
         && let Some(limit) = options.backup_age
@@ -236,6 +252,7 @@ pub(crate) async fn observe(
         context: removal,
         for_events,
         routes,
+        fence,
     })
 }
 
@@ -349,6 +366,11 @@ async fn collect_facts(
         membership: membership_notes,
         other_planes,
         in_inventory: known,
+        // Without its node, the machine may have been given to somebody else.
+        will_be_fenced: unreachable.is_some()
+            && found.is_some()
+            && !options.fenced
+            && fence::has_device(site, &options.node),
         unreachable,
         other_machine,
         former_address,

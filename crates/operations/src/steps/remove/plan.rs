@@ -7,6 +7,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepFailure};
 use crate::facts::concurrent_maintenance;
 use crate::facts::etcd::events;
+use crate::steps::fence::HostFence;
 use crate::steps::membership::remove_member;
 use crate::steps::route::balancers::UpdateBalancers;
 use crate::steps::update_apiservers::UpdateApiServers;
@@ -42,6 +43,8 @@ pub struct RemoveFacts {
     pub in_inventory: bool,
     /// Why its machine can't be reached.
     pub unreachable: Option<StepFailure>,
+    /// Its fence device will power it off, so nobody has to confirm that.
+    pub will_be_fenced: bool,
     /// At its address is another machine than the one that Kubernetes knows.
     pub other_machine: bool,
     /// The node's own address, where that other machine doesn't have it. The old machine may still run there.
@@ -90,7 +93,7 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
     if let Some(cordon) = &facts.cordoned {
         notes.push(format!("{node} is already cordoned by {cordon}"));
     }
-    if facts.unreachable.is_some() {
+    if facts.unreachable.is_some() && !facts.will_be_fenced {
         notes.push(format!(
             "{node} is unreachable, and you confirmed that it is powered off (--fenced)"
         ));
@@ -138,6 +141,12 @@ impl RemoveFindings {
         // Before its address leaves nobody may go there any more.
         .followed_by(self.routes.move_clients())
         .ends_with(self.update_balancers().map(UpdateBalancers::step))
+        .followed_by(
+            self.fence
+                .as_ref()
+                .map(HostFence::plan_part)
+                .unwrap_or_default(),
+        )
         .ends_with(step(true, steps::cordon::step(node)))
         .ends_with(step(!is_gone, steps::evict_pods::step(node)))
         .ends_with(step(is_gone, steps::forget_pods::step(node)))
@@ -221,7 +230,7 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
             why.message
         ))
         .hint("its kubelet would register the node again: fix SSH, or power the machine off")),
-        Some(why) if !options.fenced => Err(StepFailure::new(format!(
+        Some(why) if !options.fenced && !facts.will_be_fenced => Err(StepFailure::new(format!(
             "{node} is unreachable over SSH: {}",
             why.message
         ))

@@ -5,13 +5,11 @@
 //! missing. What it has to remember is its ticket, which the caller keeps, so that another daemon can go on.
 
 mod digitalocean;
-mod error;
 mod exec;
-mod http;
 mod openstack;
 mod settings;
 
-pub use error::CloudError;
+pub use crate::{CloudError, PowerState};
 pub use settings::CloudSettings;
 
 use futures::future::BoxFuture;
@@ -33,16 +31,6 @@ pub struct CloudMachine {
     pub control_plane: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PowerState {
-    Running,
-    /// Proven to be off.
-    Stopped,
-    Missing,
-    /// Neither of them, in the cloud's own word.
-    Changing(String),
-}
-
 /// How far a replacement came.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ReplacementProgress {
@@ -61,17 +49,10 @@ pub enum ReplacementStage {
     Failed(String),
 }
 
-pub trait CloudProvider: Send + Sync {
-    fn name(&self) -> &str;
-
+pub trait CloudProvider: crate::PowerControl {
     /// Why nothing may be begun: healing is switched off there, or the cluster is being changed. A replacement that is
     /// under way changes it too, so this is asked before one begins and not while it goes on.
     fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>>;
-
-    fn power<'a>(
-        &'a self,
-        machine: &'a CloudMachine,
-    ) -> BoxFuture<'a, Result<PowerState, CloudError>>;
 
     /// Asks for it; whether the machine came back shows in its boot ID. One that is off is switched on.
     fn reboot<'a>(&'a self, machine: &'a CloudMachine) -> BoxFuture<'a, Result<(), CloudError>>;

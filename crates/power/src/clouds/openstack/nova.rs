@@ -93,6 +93,13 @@ pub(super) async fn reboot(
     }
 }
 
+pub(super) async fn start(
+    keystone: &KeystoneClient,
+    server: &NovaServer,
+) -> Result<(), CloudError> {
+    post_server_action(keystone, server, json!({ "os-start": null })).await
+}
+
 pub(super) async fn stop(keystone: &KeystoneClient, server: &NovaServer) -> Result<(), CloudError> {
     post_server_action(keystone, server, json!({ "os-stop": null })).await
 }

@@ -1,10 +1,8 @@
 //! Who we are to OpenStack, and where its services are. A token that has expired is renewed once.
 
 use super::super::CloudError;
-use super::super::http::{
-    CloudHttpClient, CloudRequest, CloudResponse, join_url, sensitive_header,
-};
 use super::OpenStackSettings;
+use crate::http::{CloudHttpClient, CloudRequest, CloudResponse, join_url, sensitive_header};
 use kopsrun_safe_types::secret::Secret;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};

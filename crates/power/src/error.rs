@@ -1,4 +1,6 @@
-//! What can go wrong between kopsrun and a cloud, and whether asking again helps.
+//! What can go wrong between kopsrun and a cloud, a BMC or a fence agent, and whether asking again helps.
+
+use kopsrun_safe_types::secret::Secret;
 
 /// Why a cloud couldn't be asked, or what it refused.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +30,13 @@ pub enum CloudError {
 }
 
 impl CloudError {
+    pub(super) fn without_secrets(mut self, secrets: &[Secret<String>]) -> Self {
+        if let Self::Refused { said, .. } = &mut self {
+            *said = mask_secrets(said, secrets);
+        }
+        self
+    }
+
     /// The cloud has understood the request and won't do it, however often it is asked.
     pub(super) fn is_final(&self) -> bool {
         match self {
@@ -48,6 +57,16 @@ impl CloudError {
     pub(super) fn is_conflict(&self) -> bool {
         matches!(self, Self::Refused { status: 409, .. })
     }
+}
+
+pub(super) fn mask_secrets(text: &str, secrets: &[Secret<String>]) -> String {
+    let secrets = secrets
+        .iter()
+        .map(Secret::expose)
+        .filter(|secret| !secret.is_empty());
+    secrets.fold(text.to_owned(), |text, secret| {
+        text.replace(secret.as_str(), "********")
+    })
 }
 
 /// Text of others for a message of ours: one line, not too long.

@@ -1,10 +1,11 @@
 //! Kubernetes of DigitalOcean: nodes are droplets in pools, and a node that is deleted can be followed by another.
 
-use super::http::{CloudHttpClient, CloudRequest, CloudResponse, join_url, sensitive_header};
 use super::{
     CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, ReplacementStage,
     progress, read, retry_if_transient,
 };
+use crate::PowerControl;
+use crate::http::{CloudHttpClient, CloudRequest, CloudResponse, join_url, sensitive_header};
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 use kopsrun_safe_types::secret::Secret;
@@ -242,6 +243,10 @@ impl DigitalOcean {
                 RestartMethod::PowerCycle => "power_cycle",
             },
         };
+        self.post_action(id, action).await
+    }
+
+    async fn post_action(&self, id: &str, action: &str) -> Result<(), CloudError> {
         let body = json!({ "type": action });
         match self
             .call(Method::POST, &["droplets", id, "actions"], &[], Some(body))
@@ -380,18 +385,9 @@ fn droplet_id(machine: &CloudMachine) -> Result<&str, CloudError> {
     id.ok_or_else(|| unknown(machine, "its providerID does not contain a droplet ID"))
 }
 
-impl CloudProvider for DigitalOcean {
+impl PowerControl for DigitalOcean {
     fn name(&self) -> &str {
         &self.name
-    }
-
-    fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
-        Box::pin(async {
-            let state = self.cluster().await?.status.state;
-            // Sick nodes are a reason for the second, and healing is the way out of it.
-            let open = matches!(state.as_str(), "running" | "degraded");
-            Ok((!open).then(|| format!("DigitalOcean reports that the cluster is {state}")))
-        })
     }
 
     fn power<'a>(
@@ -417,6 +413,29 @@ impl CloudProvider for DigitalOcean {
                 Some("off" | "archive") => PowerState::Stopped,
                 Some(status) => PowerState::Changing(status.to_owned()),
             })
+        })
+    }
+
+    fn set_power<'a>(
+        &'a self,
+        machine: &'a CloudMachine,
+        is_on: bool,
+    ) -> BoxFuture<'a, Result<(), CloudError>> {
+        Box::pin(async move {
+            let id = &self.place(machine).await?.droplet;
+            self.post_action(id, if is_on { "power_on" } else { "power_off" })
+                .await
+        })
+    }
+}
+
+impl CloudProvider for DigitalOcean {
+    fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
+        Box::pin(async {
+            let state = self.cluster().await?.status.state;
+            // Sick nodes are a reason for the second, and healing is the way out of it.
+            let open = matches!(state.as_str(), "running" | "degraded");
+            Ok((!open).then(|| format!("DigitalOcean reports that the cluster is {state}")))
         })
     }
 

@@ -1,4 +1,4 @@
-//! Requests to the APIs of clouds: bounded in time and size, with errors that name what was asked and what was said.
+//! Requests to the APIs of clouds and BMCs: bounded in time and size, with errors that name what was asked and what was said.
 
 use super::CloudError;
 use super::error::brief;
@@ -47,9 +47,25 @@ impl CloudHttpClient {
         timeout: SignedDuration,
         authorities: Option<&[u8]>,
     ) -> Result<Self, CloudError> {
+        Self::from_builder(timeout, client_builder(TrustedCas::SystemAnd(authorities)))
+    }
+
+    /// For a BMC with the certificate of its factory, which names no address.
+    pub(super) fn without_validation(timeout: SignedDuration) -> Result<Self, CloudError> {
+        let builder = client_builder(TrustedCas::SystemAnd(None));
+        Self::from_builder(
+            timeout,
+            builder.map(|builder| builder.tls_danger_accept_invalid_certs(true)),
+        )
+    }
+
+    fn from_builder(
+        timeout: SignedDuration,
+        builder: reqwest::Result<reqwest::ClientBuilder>,
+    ) -> Result<Self, CloudError> {
         let wrong = |error: &dyn Error| CloudError::Settings(brief(&error_chain(error)));
         let timeout = Duration::try_from(timeout).map_err(|error| wrong(&error))?;
-        let client = client_builder(TrustedCas::SystemAnd(authorities))
+        let client = builder
             .and_then(|builder| {
                 builder
                     .connect_timeout(CONNECT.min(timeout))

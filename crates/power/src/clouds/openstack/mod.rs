@@ -10,6 +10,7 @@ mod replace;
 use super::{
     CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, retry_if_transient,
 };
+use crate::PowerControl;
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 use keystone::{KeystoneAuth, KeystoneClient};
@@ -139,11 +140,46 @@ fn is_true(label: Option<&Value>) -> bool {
     }
 }
 
-impl CloudProvider for MagnumCloud {
+impl MagnumCloud {
+    async fn require_server(&self, machine: &CloudMachine) -> Result<nova::NovaServer, CloudError> {
+        self.server(machine)
+            .await?
+            .ok_or_else(|| CloudError::Unknown {
+                node: machine.node.clone(),
+                why: "its server no longer exists".to_owned(),
+            })
+    }
+}
+
+impl PowerControl for MagnumCloud {
     fn name(&self) -> &str {
         &self.name
     }
 
+    fn power<'a>(
+        &'a self,
+        machine: &'a CloudMachine,
+    ) -> BoxFuture<'a, Result<PowerState, CloudError>> {
+        Box::pin(async { Ok(nova::power(self.server(machine).await?.as_ref())) })
+    }
+
+    fn set_power<'a>(
+        &'a self,
+        machine: &'a CloudMachine,
+        is_on: bool,
+    ) -> BoxFuture<'a, Result<(), CloudError>> {
+        Box::pin(async move {
+            let server = self.require_server(machine).await?;
+            if is_on {
+                nova::start(&self.keystone, &server).await
+            } else {
+                nova::stop(&self.keystone, &server).await
+            }
+        })
+    }
+}
+
+impl CloudProvider for MagnumCloud {
     fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
         Box::pin(async {
             let cluster = magnum::cluster(&self.keystone, &self.cluster).await?;
@@ -166,22 +202,9 @@ impl CloudProvider for MagnumCloud {
         })
     }
 
-    fn power<'a>(
-        &'a self,
-        machine: &'a CloudMachine,
-    ) -> BoxFuture<'a, Result<PowerState, CloudError>> {
-        Box::pin(async { Ok(nova::power(self.server(machine).await?.as_ref())) })
-    }
-
     fn reboot<'a>(&'a self, machine: &'a CloudMachine) -> BoxFuture<'a, Result<(), CloudError>> {
         Box::pin(async {
-            let server = self
-                .server(machine)
-                .await?
-                .ok_or_else(|| CloudError::Unknown {
-                    node: machine.node.clone(),
-                    why: "its server no longer exists".to_owned(),
-                })?;
+            let server = self.require_server(machine).await?;
             nova::reboot(&self.keystone, &server).await
         })
     }

@@ -1,0 +1,179 @@
+//! The device that switches a host's power, and whether it leads to that host's machine.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::facts::node;
+use kopsrun_cluster::kube::{Node, machine_id, taints};
+use kopsrun_power::clouds::CloudMachine;
+use kopsrun_power::{CloudError, FenceDevice, PowerState, is_same_uuid};
+use serde_json::Value as Json;
+
+const VARIABLE: &str = "fence";
+/// Kubernetes takes the pods and volumes from a node that has this taint and isn't Ready (<https://kep.k8s.io/2268>).
+pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+
+pub(crate) struct HostPower {
+    pub(crate) host: String,
+    device: FenceDevice,
+    machine: CloudMachine,
+    /// As the kubelet reports it.
+    node_uuid: Option<String>,
+}
+
+fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, StepFailure> {
+    if !site.inventory.has_host(host) {
+        return Ok(None);
+    }
+    Ok((site.value)(host, VARIABLE)?.filter(|fence| !fence.is_null()))
+}
+
+/// Also where it is wrong: whoever uses it will say so.
+pub(crate) fn has_device(site: &ClusterSite, host: &str) -> bool {
+    read_variable(site, host) != Ok(None)
+}
+
+/// The hosts whose settings lead to the same machine, in groups. A cloud tells its machines apart by itself.
+pub(crate) fn list_shared_devices(site: &ClusterSite) -> Vec<Vec<String>> {
+    let mut by_device = std::collections::BTreeMap::<_, Vec<_>>::new();
+    for host in site.inventory.hosts().iter() {
+        if let Ok(Some(mut fence)) = read_variable(site, host)
+            && fence.get("cloud").is_none()
+        {
+            fence.sort_all_objects();
+            by_device
+                .entry(fence.get("redfish").unwrap_or(&fence).to_string())
+                .or_default()
+                .push(host.to_string());
+        }
+    }
+    by_device
+        .into_values()
+        .filter(|hosts| hosts.len() > 1)
+        .collect()
+}
+
+pub(crate) fn describe_shared_device(hosts: &[String]) -> StepFailure {
+    StepFailure::new(format!(
+        "`fence` leads to the same machine for {}",
+        crate::wording::list_some(hosts)
+    ))
+    .hint("give each host its own address or plug in the inventory")
+}
+
+pub(crate) fn is_out_of_service(node: &Node) -> bool {
+    taints(node).iter().any(|taint| taint.key == OUT_OF_SERVICE)
+}
+
+/// What a cloud needs to find the machine of a node.
+pub fn describe_machine(node: &Node) -> CloudMachine {
+    CloudMachine {
+        node: node::name(node).to_owned(),
+        provider_id: node.spec.as_ref().and_then(|spec| spec.provider_id.clone()),
+        machine_id: machine_id(node).map(str::to_owned),
+        addresses: node::addresses(node).map(str::to_owned).collect(),
+        control_plane: node::is_plane(node),
+        labels: node.metadata.labels.clone().unwrap_or_default(),
+    }
+}
+
+impl HostPower {
+    /// None: the host has no `fence`. Nothing is sent yet.
+    pub(crate) fn from_inventory(
+        site: &ClusterSite,
+        host: &str,
+        node: Option<&Node>,
+    ) -> Result<Option<Self>, StepFailure> {
+        let Some(fence) = read_variable(site, host)? else {
+            return Ok(None);
+        };
+        let directory = (site.variable)(host, "inventory_dir").unwrap_or_default();
+        let device = FenceDevice::open(&fence, directory.as_ref()).map_err(|why| {
+            StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}"))
+                .hint("fix it in the inventory; for examples: kopsrun node fence --help")
+        })?;
+        let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
+        let without_node = || CloudMachine {
+            node: host.to_owned(),
+            ..CloudMachine::default()
+        };
+        Ok(Some(Self {
+            host: host.to_owned(),
+            device,
+            machine: node.map_or_else(without_node, describe_machine),
+            node_uuid: info.map(|info| info.system_uuid.clone()),
+        }))
+    }
+
+    pub(crate) fn device_name(&self) -> &str {
+        self.device.control.name()
+    }
+
+    fn describe_error(&self, error: &CloudError) -> StepFailure {
+        let failure = StepFailure::new(format!(
+            "{}: its fence device {} failed: {error}",
+            self.host,
+            self.device_name()
+        ));
+        match &failure.message {
+            text if text.contains("certificate") => {
+                failure.hint("name the CA of the device's certificate in `fence`, with the key: ca")
+            }
+            text if text.contains("No such file") => {
+                failure.hint("install the agent on the controller: apt-get install fence-agents")
+            }
+            _ => failure,
+        }
+    }
+
+    pub(crate) async fn read_state(&self) -> Result<PowerState, StepFailure> {
+        self.device
+            .control
+            .power(&self.machine)
+            .await
+            .map_err(|error| self.describe_error(&error))
+    }
+
+    pub(crate) async fn set_power(&self, is_on: bool) -> Result<(), StepFailure> {
+        self.device
+            .control
+            .set_power(&self.machine, is_on)
+            .await
+            .map_err(|error| self.describe_error(&error))
+    }
+
+    /// False: the device or the node has no UUID to compare.
+    ///
+    /// # Errors
+    /// The device doesn't answer, or belongs to another machine.
+    pub(crate) async fn compare_uuid(&self) -> Result<bool, StepFailure> {
+        let (host, device) = (&self.host, self.device_name());
+        let found = self
+            .device
+            .control
+            .read_uuid()
+            .await
+            .map_err(|error| self.describe_error(&error))?;
+        let found = found.or_else(|| self.device.uuid.as_ref().map(|_| "none".to_owned()));
+        match found.zip(self.device.uuid.as_ref().or(self.node_uuid.as_ref())) {
+            None => Ok(false),
+            Some((found, expected)) if is_same_uuid(&found, expected) => Ok(true),
+            Some((found, expected)) => Err(StepFailure::new(format!("{host}: {device} belongs to another machine: its UUID is {found}, but {host} has {expected:.40}"))
+                .hint("correct the address in `fence`")
+                .hint("if the address is right and the kubelet reports a wrong UUID, put the machine's UUID into `fence`, with the key: uuid")),
+        }
+    }
+}
+
+pub(crate) fn describe_state(state: &PowerState) -> &str {
+    match state {
+        PowerState::Running => "on",
+        PowerState::Stopped => "off",
+        PowerState::Missing => "not found",
+        PowerState::Changing(word) => word,
+    }
+}
+
+/// A wrong key or a changed host key is no reason to take a machine for dead.
+pub(crate) async fn has_running_sshd(site: &ClusterSite, host: &str) -> bool {
+    !matches!(site.host(host).await, Err(LinkFailure::Link(error)) if error.is_down())
+}

@@ -1,0 +1,121 @@
+//! `kopsrun node fence`. `recover` and `heal` run it too.
+
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::node;
+use crate::steps::fence::HostFence;
+use crate::steps::lock_cluster;
+use kopsrun_cluster::kube::{KubeClient, Node};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// What the person asked for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FenceOptions {
+    /// The host, as the inventory names it.
+    pub node: String,
+    /// etcd has no quorum, so Kubernetes is not asked.
+    pub is_cluster_down: bool,
+}
+
+/// None: the inventory has no Kubernetes, or the host is no node of it.
+pub(super) async fn read_node(
+    cx: &RunContext,
+    host: &str,
+) -> Result<Option<(KubeClient, Node)>, StepFailure> {
+    let Some(kube) = node::open_if_there(&cx.site).await? else {
+        return Ok(None);
+    };
+    let nodes = node::read_for_hosts(&kube, &[host.to_owned()]).await?;
+    Ok(node::find(&cx.site, &nodes, host).map(|found| (kube, found.clone())))
+}
+
+impl Operation for FenceOptions {
+    type Facts = (Arc<HostFence>, Vec<String>);
+
+    /// Days later, the machine may be healthy again.
+    const CAN_RESUME: bool = false;
+    const CHANGES_HOSTS: bool = false;
+    const WATCHES_KUBERNETES: bool = false;
+
+    fn command(&self) -> &'static str {
+        "node fence"
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (host, mut found) = (&self.node, None);
+        if !self.is_cluster_down {
+            found = read_node(cx, host)
+                .await
+                .map_err(|why| why.hint("if the cluster is down: kopsrun recover --plan"))?;
+            lock_cluster(cx).await?;
+        }
+        let fence = HostFence::observe(
+            cx,
+            host,
+            found.as_ref().map(|(kube, node)| (kube, node)),
+            self.is_cluster_down,
+        )
+        .await?;
+        let fence = fence.ok_or_else(|| {
+            StepFailure::new(format!("{host} has no variable `fence` in the inventory"))
+                .hint("for examples: kopsrun node fence --help")
+        })?;
+        let notes = fence
+            .check_device()
+            .await
+            .map_err(|why| OperationReport::failed(why).hint(self.advise_by_hand()))?;
+        Ok((fence, notes))
+    }
+
+    fn plan(
+        &self,
+        _: &RunContext,
+        (fence, notes): &Self::Facts,
+    ) -> Result<OperationPlan, OperationStop> {
+        Ok(OperationPlan::new(
+            format!("Fence {}", self.node),
+            PlanPart::from_notes(notes.clone()).followed_by(fence.plan_part()),
+        ))
+    }
+
+    async fn report(
+        &self,
+        _: &RunContext,
+        (fence, _): &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let host = &self.node;
+        let state = if fence.has_node() {
+            "powered off and tainted as out of service"
+        } else {
+            "powered off"
+        };
+        let done = OperationReport::done(format!("{host} is {state}")).hints(
+            (!self.is_cluster_down)
+                .then(|| format!("to bring it back: kopsrun node unfence {host}")),
+        );
+        let is_on = ended
+            .failure
+            .as_ref()
+            .is_some_and(|(step, _)| step == "power-off");
+        Ok(ended
+            .into_report_without_resume(done)
+            .hints(is_on.then(|| self.advise_by_hand())))
+    }
+}
+
+impl FenceOptions {
+    fn advise_by_hand(&self) -> String {
+        let host = &self.node;
+        let next = if self.is_cluster_down {
+            format!("kopsrun recover --fenced {host}")
+        } else {
+            format!(
+                "kopsrun node taint {host} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+            )
+        };
+        format!("{host} is NOT fenced; if you power it off by hand, then: {next}")
+    }
+}

@@ -1,0 +1,86 @@
+//! Unreachable etcd hosts must be off before the cluster's data are replaced, and their pods must move afterwards.
+
+use super::RecoverOptions;
+use super::carry_out::show_whole;
+use crate::engine::report::OperationStop;
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::etcd::{self, detect_quorum};
+use crate::facts::{fence, node};
+use crate::ops::fence_node::FenceOptions;
+use crate::steps::fence::release_pods::set_out_of_service;
+use kopsrun_journal::{EventSink, RunEnd};
+
+impl RecoverOptions {
+    /// Powers off the unreachable hosts, and adds them to `fenced`. Where the recovery will be refused anyway, none is touched.
+    pub(super) async fn fence_unreachable(&mut self, cx: &RunContext) -> Result<(), OperationStop> {
+        let (site, mut hosts) = (&cx.site, groups::list_group(&cx.site)?);
+        hosts.retain(|host| !self.fenced.contains(host));
+        if !hosts.iter().any(|host| fence::has_device(site, host)) {
+            return Ok(());
+        }
+        let (remotes, closed) = etcd::connect_hosts(site, hosts).await;
+        if remotes.is_empty()
+            || closed
+                .iter()
+                .any(|(host, _)| !fence::has_device(site, host) || self.from.as_ref() == Some(host))
+        {
+            return Ok(());
+        }
+        // With a quorum, this is the end of an interrupted restore, or a mistake.
+        let has_quorum = detect_quorum::majority(site, &remotes)
+            .await?
+            .quorum
+            .is_some();
+        for (node, _) in closed.into_iter().filter(|_| !has_quorum) {
+            if fence::has_running_sshd(site, &node).await {
+                return Err(StepFailure::new(format!(
+                    "{node} is running, but kopsrun can't log in, so it is not powered off"
+                ))
+                .hint("see why: kopsrun doctor")
+                .into());
+            }
+            let request = FenceOptions {
+                node: node.clone(),
+                is_cluster_down: true,
+            }
+            .into();
+            let (report, _) = show_whole(&request, false).run(cx).await?;
+            if report.end != RunEnd::Done {
+                return Err(report.into());
+            }
+            self.fenced.push(node);
+        }
+        Ok(())
+    }
+
+    /// Their Node objects have come back with the data, and a StatefulSet's pod would wait on them for ever.
+    pub(super) async fn taint_fenced_nodes(&self, cx: &RunContext) -> Result<(), StepFailure> {
+        let hosts = Vec::from_iter(
+            self.fenced
+                .iter()
+                .filter(|host| cx.site.inventory.has_host(host))
+                .cloned(),
+        );
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        let Some(kube) = node::open_if_there(&cx.site).await? else {
+            return Ok(());
+        };
+        let nodes = node::read_for_hosts(&kube, &hosts).await?;
+        for host in hosts {
+            if let Some(found) = node::find(&cx.site, &nodes, &host)
+                && !fence::has_running_sshd(&cx.site, &host).await
+            {
+                set_out_of_service(&kube, node::name(found), true).await?;
+                cx.inform(
+                    None,
+                    format!(
+                        "{host} is tainted as out of service, so that its pods and volumes move"
+                    ),
+                );
+            }
+        }
+        Ok(())
+    }
+}

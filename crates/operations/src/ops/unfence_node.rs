@@ -1,0 +1,166 @@
+//! `kopsrun node unfence`: the machine is powered on, and its node loses the taint once its kubelet is back.
+
+use super::fence_node::read_node;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{
+    Operation, OperationPlan, PlanPart, RunContext, StepCheck, StepFailure, StepsEnd, groups,
+};
+use crate::facts::etcd::status;
+use crate::facts::fence::{HostPower, is_out_of_service};
+use crate::facts::node;
+use crate::steps::fence::release_pods::{FencedNode, set_out_of_service};
+use crate::steps::fence::switch_power;
+use crate::steps::{lock_cluster, members};
+use kopsrun_cluster::kube::is_ready;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A server's firmware alone may take ten minutes.
+const BOOT_LIMIT: Duration = Duration::from_mins(20);
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What the person asked for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfenceOptions {
+    /// The host, as the inventory names it.
+    pub node: String,
+}
+
+type PowerOn = (RunContext, HostPower);
+
+impl Operation for UnfenceOptions {
+    /// A host without `fence` was powered on by hand.
+    type Facts = (Option<Arc<PowerOn>>, Option<Arc<FencedNode>>);
+
+    const CAN_RESUME: bool = false;
+    const CHANGES_HOSTS: bool = false;
+    const WATCHES_KUBERNETES: bool = false;
+
+    fn command(&self) -> &'static str {
+        "node unfence"
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (site, host) = (&cx.site, &self.node);
+        let found = read_node(cx, host).await?;
+        // A boot takes long, and meanwhile another node may have to be fenced. So the lock only shows that nobody removes this one now.
+        lock_cluster(cx).await?;
+        let belongs = if groups::is_member(site, host) {
+            let view = status::open(site)
+                .await?
+                .0
+                .cluster_view()
+                .await
+                .map_err(StepFailure::from)?;
+            members::of_host(site, &view, host).is_some()
+        } else {
+            found.is_some()
+        };
+        cx.unlock_cluster().await;
+        if !belongs {
+            return Err(StepFailure::new(format!("{host} is no longer a part of the cluster, and would start with its old data"))
+                .hint(format!("reinstall its machine, then: kopsrun replace-node {host} --accept-new-host-key {host}")).into());
+        }
+        let power = HostPower::from_inventory(site, host, found.as_ref().map(|(_, node)| node))?;
+        match &power {
+            Some(power) => drop(power.compare_uuid().await?),
+            None => drop(site.host(host).await.map_err(|why| {
+                StepFailure::from(why).hint(format!(
+                    "{host} has no variable `fence`, so power it on by hand first"
+                ))
+            })?),
+        }
+        let node = found.map(|(kube, node)| {
+            Arc::new(FencedNode {
+                cx: cx.clone(),
+                kube,
+                name: node::name(&node).to_owned(),
+            })
+        });
+        Ok((power.map(|power| Arc::new((cx.clone(), power))), node))
+    }
+
+    fn lock_controller(
+        &self,
+        _: &RunContext,
+    ) -> Result<Vec<kopsrun_journal::FileLock>, OperationStop> {
+        Ok(Vec::new())
+    }
+
+    fn plan(
+        &self,
+        _: &RunContext,
+        (power, node): &Self::Facts,
+    ) -> Result<OperationPlan, OperationStop> {
+        let host = &self.node;
+        let power_on = StepDefinition::once("power-on", power_on)
+            .title(format!("Power on {host}"))
+            .sentence("switch the power on, and wait until the device reports it");
+        let untaint = StepDefinition::new("in-service", check_in_service, return_to_service)
+            .title(format!("Put {host} back into service"))
+            .sentence("wait until its kubelet reports Ready, then remove the out-of-service taint");
+        let steps = PlanPart::from_steps(power.as_ref().map(|one| power_on.bind_context(one)))
+            .ends_with(node.as_ref().map(|one| untaint.bind_context(one)));
+        Ok(OperationPlan::new(format!("Unfence {host}"), steps))
+    }
+
+    async fn report(
+        &self,
+        _: &RunContext,
+        (_, node): &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let state = if node.is_some() {
+            "Ready, without the out-of-service taint"
+        } else {
+            "powered on"
+        };
+        Ok(ended
+            .into_report_without_resume(OperationReport::done(format!("{} is {state}", self.node))))
+    }
+}
+
+async fn power_on((cx, power): &PowerOn) -> Result<String, StepFailure> {
+    switch_power(cx, power, true).await?;
+    Ok(format!("{} reports on", power.device_name()))
+}
+
+async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
+    let now = node.kube.node(&node.name).await?;
+    Ok(StepCheck::done_if(
+        now.is_some_and(|now| is_ready(&now) && !is_out_of_service(&now)),
+        "",
+    ))
+}
+
+async fn return_to_service(FencedNode { cx, kube, name }: &FencedNode) -> Result<(), StepFailure> {
+    // A node stays Ready for most of a minute after its end. Only a new heartbeat shows that it is back.
+    let read_renewal = async || {
+        Ok::<_, StepFailure>(
+            kube.lease("kube-node-lease", name)
+                .await?
+                .and_then(|lease| lease.spec?.renew_time),
+        )
+    };
+    let before = read_renewal().await?;
+    let look = async || {
+        let is_back = read_renewal().await.is_ok_and(|now| now != before)
+            && kube.node(name).await?.as_ref().is_some_and(is_ready);
+        Ok(is_back.then_some(()).ok_or_else(String::new))
+    };
+    let late = |_| {
+        StepFailure::new(format!("{name} is not Ready, so it keeps its taint"))
+            .hint("look at the machine's console and its network")
+    };
+    cx.wait()
+        .until(
+            &format!("the kubelet of {name}"),
+            (PAUSE, BOOT_LIMIT),
+            look,
+            late,
+        )
+        .await?;
+    set_out_of_service(kube, name, false).await
+}

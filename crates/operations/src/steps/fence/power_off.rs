@@ -1,0 +1,140 @@
+//! The device's word is not enough: with a wrong address or plug it speaks of another machine.
+
+use super::{HostFence, PAUSE, switch_power};
+use crate::engine::StepFailure;
+use crate::facts::settings::to_text;
+use jiff::Timestamp;
+use kopsrun_power::PowerState;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A kubelet renews its Lease every ten seconds.
+const RENEWAL: Duration = Duration::from_secs(12);
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+const SSH_LIMIT: Duration = Duration::from_secs(3);
+
+type LeaseRenewals = BTreeMap<String, Timestamp>;
+
+pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
+    let (power, host, device) = (&fence.power, &fence.power.host, fence.power.device_name());
+    Box::pin(fence.check_quorum()).await?;
+    let is_identified = power.compare_uuid().await?;
+    let may_hit_other = !is_identified && power.read_state().await? != PowerState::Stopped;
+    let witnesses = if may_hit_other {
+        fence.find_witnesses().await?
+    } else {
+        Vec::new()
+    };
+    let has_switched = switch_power(&fence.cx, power, false).await?;
+    let doubt = if fence.answers_ssh().await {
+        Some(format!("{host} still answers over SSH"))
+    } else {
+        fence.watch_kubelets(&witnesses).await?
+    };
+    let Some(doubt) = doubt else {
+        return Ok(format!("{device} reports off"));
+    };
+    let mut failure = StepFailure::new(format!("{device} reports off, but {doubt}")).hint(format!(
+        "`fence` of {host} probably leads to another machine: correct it in the inventory"
+    ));
+    if has_switched {
+        failure = failure.hint(match switch_power(&fence.cx, power, true).await {
+            Ok(_) => "that machine was powered on again".to_owned(),
+            Err(why) => format!("that machine is STILL OFF: {why}"),
+        });
+    }
+    Err(failure)
+}
+
+impl HostFence {
+    async fn answers_ssh(&self) -> bool {
+        // An open connection outlives its machine, so something has to be asked.
+        let ask = async {
+            self.cx
+                .site
+                .host(&self.power.host)
+                .await
+                .ok()?
+                .read_kernel()
+                .await
+                .ok()
+        };
+        matches!(tokio::time::timeout(SSH_LIMIT, ask).await, Ok(Some(_)))
+    }
+
+    async fn read_renewals(&self) -> Result<LeaseRenewals, StepFailure> {
+        let mut all = LeaseRenewals::new();
+        if let Some(node) = &self.node {
+            let note = |lease: serde_json::Value| {
+                all.extend(
+                    to_text(&lease["spec"]["renewTime"])
+                        .parse()
+                        .map(|at| (to_text(&lease["metadata"]["name"]), at)),
+                );
+            };
+            node.kube.for_each_object(LEASES, note).await?;
+        }
+        Ok(all)
+    }
+
+    /// The other nodes whose kubelets report right now. Ready is not enough: nodes often fail together, and stay Ready for a while.
+    async fn find_witnesses(&self) -> Result<Vec<String>, StepFailure> {
+        let mut silent = self.read_renewals().await?;
+        silent.retain(|name, _| self.node.as_ref().is_some_and(|own| own.name != *name));
+        let (mut found, mut wait) = (
+            Vec::new(),
+            self.cx.wait().begin("the other kubelets' heartbeats"),
+        );
+        while !silent.is_empty() && wait.duration() < RENEWAL {
+            wait.pause(PAUSE * 2, "").await?;
+            let now = self.read_renewals().await?;
+            found.extend(
+                silent
+                    .extract_if(.., |name, at| now.get(name) != Some(at))
+                    .map(|(name, _)| name),
+            );
+        }
+        Ok(found)
+    }
+
+    /// The host's own kubelet must be silent, and none of the `witnesses`. Returns what is wrong.
+    async fn watch_kubelets(&self, witnesses: &[String]) -> Result<Option<String>, StepFailure> {
+        let Some(own) = self
+            .node
+            .as_ref()
+            .map(|node| &node.name)
+            .filter(|_| self.is_ready || !witnesses.is_empty())
+        else {
+            return Ok(None);
+        };
+        let (at_switch, mut wait) = (
+            self.read_renewals().await?,
+            self.cx.wait().begin("the kubelets' next heartbeats"),
+        );
+        loop {
+            wait.pause(PAUSE * 2, "").await?;
+            let now = self.read_renewals().await?;
+            if now.get(own) != at_switch.get(own) {
+                return Ok(Some(format!(
+                    "the kubelet of {own} still reports to the cluster"
+                )));
+            }
+            let silent = Vec::from_iter(
+                witnesses
+                    .iter()
+                    .filter(|name| now.get(*name) == at_switch.get(*name)),
+            );
+            match silent[..] {
+                [] if !self.is_ready || wait.duration() > RENEWAL => return Ok(None),
+                // A kubelet whose API server was on that machine takes most of a minute to find another one.
+                _ if wait.duration() < RENEWAL * 5 => {}
+                _ => {
+                    return Ok(Some(format!(
+                        "{} fell silent at that moment",
+                        crate::wording::list_some(silent)
+                    )));
+                }
+            }
+        }
+    }
+}

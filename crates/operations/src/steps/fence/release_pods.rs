@@ -1,0 +1,122 @@
+//! The pods and volumes of a machine that is off become free for other nodes.
+
+use super::PAUSE;
+use crate::engine::step::StepDefinition;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::fence::OUT_OF_SERVICE;
+use crate::facts::workloads::pod_label;
+use crate::steps::taints::retaint;
+use crate::wording::{count_of, list_some};
+use futures::future::try_join_all;
+use kopsrun_cluster::kube::{KubeClient, NodeTaint, Pod, controller};
+use kopsrun_journal::EventSink;
+use std::time::Duration;
+
+const EFFECT: &str = "NoExecute";
+const VALUE: &str = "nodeshutdown";
+/// How long a CSI driver may take to detach.
+const DETACH_LIMIT: Duration = Duration::from_secs(180);
+
+pub(crate) struct FencedNode {
+    pub(crate) cx: RunContext,
+    pub(crate) kube: KubeClient,
+    pub(crate) name: String,
+}
+
+pub(super) fn step(node: &str) -> StepDefinition<FencedNode> {
+    StepDefinition::once("out-of-service", run)
+        .title(format!("Release the pods of {node}"))
+        .sentence("set the out-of-service taint, delete the pods that don't tolerate it, and wait for volumes to detach")
+}
+
+pub(crate) async fn set_out_of_service(
+    kube: &KubeClient,
+    node: &str,
+    is_out: bool,
+) -> Result<(), StepFailure> {
+    let taint = NodeTaint {
+        key: OUT_OF_SERVICE.to_owned(),
+        value: VALUE.to_owned(),
+        effect: EFFECT.to_owned(),
+    };
+    let change = |now: &[NodeTaint]| {
+        let mut all = now.to_vec();
+        all.retain(|one| one.key != OUT_OF_SERVICE || is_out && *one == taint);
+        all.extend((is_out && !now.contains(&taint)).then(|| taint.clone()));
+        Ok(all)
+    };
+    retaint(kube, node, change).await.map(drop)
+}
+
+fn tolerates_taint(pod: &Pod) -> bool {
+    let fits = |text: &Option<String>, wanted| {
+        text.as_deref()
+            .is_none_or(|text| text.is_empty() || text == wanted)
+    };
+    let mut all = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.tolerations.iter().flatten());
+    all.any(|one| {
+        fits(&one.key, OUT_OF_SERVICE)
+            && fits(&one.effect, EFFECT)
+            && (one.operator.as_deref() == Some("Exists") || one.value.as_deref() == Some(VALUE))
+    })
+}
+
+async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepFailure> {
+    let pods = kube.pods_on(name, "").await?;
+    set_out_of_service(kube, name, true).await?;
+    let movable = pods.iter().filter(|pod| {
+        controller(pod).is_none_or(|(kind, _)| kind != "Node" && kind != "DaemonSet")
+    });
+    let (staying, leaving): (Vec<&Pod>, Vec<&Pod>) =
+        movable.partition(|pod| tolerates_taint(pod) && pod.metadata.deletion_timestamp.is_none());
+    // Kubernetes would do it too, but only once the node is NotReady, and then every 20 s.
+    try_join_all(leaving.iter().map(|pod| kube.forget(pod))).await?;
+    // Nothing tells which volumes those that stay have.
+    let look = async || {
+        let left = kube.attached_volumes(name).await?;
+        Ok((left.is_empty() || !staying.is_empty())
+            .then_some(())
+            .ok_or_else(|| list_some(left)))
+    };
+    let late = |left| {
+        StepFailure::new(format!(
+            "{name} is off and tainted, but these volumes are still attached: {left}"
+        ))
+        .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
+    };
+    cx.wait()
+        .until("volumes to detach", (PAUSE, DETACH_LIMIT), look, late)
+        .await?;
+    if !staying.is_empty() {
+        cx.warn(
+            None,
+            format!(
+                "these pods tolerate the taint, and stay on {name} with their volumes: {}",
+                list_some(staying.into_iter().map(pod_label))
+            ),
+        );
+    }
+    // They are not waited for: whoever may create a pod could hold up the fencing.
+    let mut held = kube.pods_on(name, "").await?;
+    held.retain(|pod| {
+        leaving
+            .iter()
+            .any(|old| old.metadata.uid == pod.metadata.uid)
+    });
+    if !held.is_empty() {
+        cx.warn(
+            None,
+            format!(
+                "finalizers still hold these pods, so a StatefulSet can't replace them yet: {}",
+                list_some(held.iter().map(pod_label))
+            ),
+        );
+    }
+    Ok(format!(
+        "{} deleted",
+        count_of(leaving.len().saturating_sub(held.len()), "pod")
+    ))
+}
