@@ -19,3 +19,17 @@ build_manifests() {
     "$(module_dir "github.com/projectcalico/calico@$CALICO")"/manifests/{calico,operator-crds,tigera-operator,custom-resources}.yaml &&
     "${helm[@]}" >bin/cilium.yaml && "${helm[@]}" --set ipam.mode=kubernetes >bin/cilium-node-ranges.yaml
 }
+
+# A real operator with its chart. It keeps a key in a Secret, and makes another if that is missing at its start.
+SEALED_SECRETS=v0.27.1
+
+fetch_operator() {
+  build_once operator $SEALED_SECRETS
+  echo "$BUILT/operator-$SEALED_SECRETS"
+}
+
+build_operator() {
+  local module=github.com/bitnami-labs/sealed-secrets
+  go get -tool $module/cmd/{controller,kubeseal}@"$1" && go_build "" $module/cmd/{controller,kubeseal} &&
+    cp -r --no-preserve=mode "$(module_dir "$module@$1")/helm/sealed-secrets" bin/chart
+}

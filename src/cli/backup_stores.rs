@@ -3,12 +3,14 @@
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::operation_args::OperationArgs;
+use super::stderr_progress::StderrProgress;
 use crate::backup::store::{
     BackupStore, BucketSettings, DirectoryStore, S3Store, SftpStore, StoreLocation,
 };
 use crate::connection::HostLink;
 use crate::language::value::Value;
 use crate::operations::engine::cluster_site::BackupLocations;
+use crate::operations::tools::backup::backup_locations;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +70,34 @@ pub(crate) fn names(value: Option<Value>) -> Vec<String> {
 }
 
 impl OperationArgs {
+    /// The name as it was typed; for `latest`, that of the newest set with a snapshot. With an inventory, only its cluster's sets count.
+    pub(crate) fn resolve_set(
+        &self,
+        typed: &str,
+        context: &CommandContext,
+    ) -> Result<String, CliFailure> {
+        if typed != "latest" {
+            return Ok(typed.to_owned());
+        }
+        let has_inventory = !context.named_sources(&self.hosts).is_empty();
+        let site = has_inventory.then(|| self.site(context)).transpose()?;
+        let places = self.places(context)?;
+        super::block_on(context, async {
+            Ok(backup_locations::find_latest(&places, site.as_ref(), &StderrProgress).await?)
+        })
+    }
+
+    pub(crate) fn resolve_sets(
+        &self,
+        typed: &[String],
+        context: &CommandContext,
+    ) -> Result<Vec<String>, CliFailure> {
+        typed
+            .iter()
+            .map(|name| self.resolve_set(name, context))
+            .collect()
+    }
+
     /// Where sets lie, for commands that work without an inventory too.
     pub(crate) fn places(&self, context: &CommandContext) -> Result<BackupLocations, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {

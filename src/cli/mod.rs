@@ -39,6 +39,7 @@ pub(crate) mod run_record;
 pub(crate) mod runtime;
 #[cfg(feature = "daemons")]
 pub(crate) mod self_exec;
+pub(crate) mod set_objects;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
 pub(crate) mod slow_hosts;

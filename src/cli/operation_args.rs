@@ -181,8 +181,7 @@ impl OperationArgs {
         )
     }
 
-    /// The same where there may be no inventory, because everything is done through Kubernetes and a cloud.
-    #[cfg(feature = "daemons")]
+    /// The same where there may be no inventory, because the work needs no host.
     pub(crate) fn site_or_none(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {
             return self.site(context);

@@ -53,7 +53,7 @@ pub(crate) struct RebuildArgs {
 pub(super) fn run(args: &RebuildArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     let options = RebuildOptions {
-        set: args.set.clone(),
+        set: args.operation.resolve_set(&args.set, context)?,
         isolated: args.isolated,
         workload_timeout: ReadyTimeout(args.workload_timeout),
     };

@@ -9,6 +9,7 @@ mod difflib;
 mod failure_hints;
 pub(crate) mod host_keys;
 pub mod json;
+pub(crate) mod manifest;
 pub mod operation;
 mod plan;
 pub mod report;

@@ -112,8 +112,7 @@ fn an_old_set_is_restored_with_its_release(lab: &TestLab, programs: &str) {
         ],
     );
     let restore = [&restore[..], &[programs]].concat();
-    lab.kopsrun(&restore)
-        .says(5, &["to go back to the backup anyway"]);
+    lab.kopsrun(&restore).says(5, &["--rollback"]);
     for host in NODES {
         lab.sh(host, "systemctl stop etcd");
     }

@@ -82,6 +82,7 @@ fn workers_are_replaced_added_patched_healed_and_removed() {
             (cluster.cordoned("node5"), cluster.pods_on("node5")),
             (true, 0)
         );
+        crate::fencing::running_node_is_fenced_and_comes_back(cluster, "node5");
         run(lab, "node uncordon node5");
         run(lab, "remove-node node6 --yes");
         ClusterCheck::new(cluster, &["node1"], &["node1", "node4", "node5", "node7"])
@@ -139,6 +140,8 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     crate::settings::settings_are_compared_and_one_is_changed(&lab);
 
     kubectl("create secret generic card --from-literal=pin=before-the-fire");
+    kubectl("delete secret card");
+    run(&lab, "restore objects --deleted secret/card --yes").says(0, &["restored 1 object"]);
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
     // Root on the worker makes it look like a control plane with other keys.
     lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);

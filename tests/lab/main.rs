@@ -51,6 +51,7 @@ mod rebuild;
 mod recover;
 mod replace_node;
 mod restore_etcd;
+mod restore_objects;
 mod rotation;
 mod schedule;
 mod secrets;

@@ -47,6 +47,10 @@ pub enum FieldKind {
     BackupSet,
     /// `SHA256:…` of a host key.
     Fingerprint,
+    /// `TYPE/NAME` of a Kubernetes object.
+    Object,
+    /// `--namespace=shop`
+    Namespace,
 }
 
 struct BuiltinOperation {
@@ -79,6 +83,35 @@ const KNOWN: &[BuiltinOperation] = &[
             false,
         )],
         plans: false,
+    },
+    BuiltinOperation {
+        name: "restore-objects",
+        title: "Restore objects",
+        about: "Brings a namespace or one object back. Nothing else in the cluster is set back.",
+        words: &["restore", "objects"],
+        fields: &[
+            ("set", "Backup set", FieldKind::BackupSet, true),
+            (
+                "object",
+                "Object, such as namespace/shop or deployment/web",
+                FieldKind::Object,
+                true,
+            ),
+            ("namespace", "Its namespace", FieldKind::Namespace, false),
+            (
+                "deleted",
+                "It was deleted in the minutes before this backup",
+                FieldKind::Flag,
+                false,
+            ),
+            (
+                "overwrite",
+                "Replace objects that exist with other content",
+                FieldKind::Flag,
+                false,
+            ),
+        ],
+        plans: true,
     },
     BuiltinOperation {
         name: "restore-etcd",
@@ -338,6 +371,20 @@ impl OperationForm {
                 FieldKind::BackupSet if is_set_name(value) => Some(value.to_owned()),
                 FieldKind::BackupSet => {
                     return Err(format!("'{value}' is not the name of a backup set"));
+                }
+                FieldKind::Object
+                    if value
+                        .split_once('/')
+                        .is_some_and(|(kind, _)| is_set_name(kind)) =>
+                {
+                    Some(value.to_owned())
+                }
+                FieldKind::Object => {
+                    return Err(format!("'{value}' is not an object like deployment/web"));
+                }
+                FieldKind::Namespace if is_set_name(value) => Some(option),
+                FieldKind::Namespace => {
+                    return Err(format!("'{value}' is not the name of a namespace"));
                 }
                 FieldKind::Fingerprint if kopsrun_backup::is_fingerprint(value) => Some(option),
                 FieldKind::Fingerprint => {

@@ -38,10 +38,11 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
         return Err(CliFailure::new(ExitKind::Input, "no store is configured")
             .hint("use --store, or set the inventory variable kopsrun_stores"));
     }
+    let sets = args.operation.resolve_sets(&args.sets, context)?;
     let record = begin("backup copy", &args.operation, context)?;
     block_on(context, async {
         let (mut lines, mut failed) = (Vec::new(), false);
-        for name in &args.sets {
+        for name in &sets {
             let set = backup_locations::find_set(&places, name, &record).await?;
             let set = set.ok_or_else(|| set_not_found(name))?;
             let copies =

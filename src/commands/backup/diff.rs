@@ -1,15 +1,20 @@
-//! `kopsrun backup diff` and `backup cat`: what is in snapshots, without an etcd.
+//! `kopsrun backup diff` and `backup cat`: what is in snapshots.
 
 use super::find_set;
+use crate::backup::snapshot::history::ObjectKey;
 use crate::backup::snapshot::objects::{LatestEntry, ResourceDifference};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::{block_on, set_objects};
 use crate::cluster::etcd::kube_object;
+use crate::journal::EventSink;
 use crate::language::value::Value;
 use crate::language::yaml::to_nice_yaml;
 use crate::operations::tools::backup::inspect_backup;
+use crate::operations::tools::backup::stored_objects::ObjectSelection;
 use crate::output::table::TextTable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,6 +25,7 @@ use std::io::Write;
 
 const DIFF: &str = "\
 Examples:
+  kopsrun backup diff latest -i inventory.yml --keys  # with the live cluster
   kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000
   kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000 --keys --only deployments
 
@@ -27,16 +33,16 @@ Put the newer set first to see what a restore of the older set would lose.
 
 Exit code 0: the keys and values are the same. Exit code 2: they differ.";
 
-/// Compare two backup sets by Kubernetes resource
+/// Compare a backup set with another or with the live cluster
 #[derive(Debug, Args)]
 #[command(after_help = DIFF)]
 pub(super) struct DiffSetsArgs {
     /// Backup set to compare from
     #[arg(value_name = "SET")]
     first: String,
-    /// Backup set to compare to
+    /// Backup set to compare to [default: the live cluster]
     #[arg(value_name = "SET")]
-    second: String,
+    second: Option<String>,
     /// List every key that differs
     #[arg(long)]
     keys: bool,
@@ -54,11 +60,11 @@ Examples:
   kopsrun backup cat cluster-20261121-093000 configmaps/default/settings
   kopsrun backup cat cluster-20261121-093000 /registry/secrets/default/token --raw >token.bin
 
-Kubernetes protobuf values are shown as YAML: kind, names, labels and
-annotations. ConfigMaps and Secrets are shown with their content, other objects
-with their raw bytes.
+A temporary API server reads the object, as in `kopsrun backup drill`. The YAML
+is ready for `kubectl apply`. Secrets are decrypted, and not masked.
 
-Secrets are not masked. Values that Kubernetes has encrypted stay encrypted.";
+Where no API server can be started, only what is readable without one is shown,
+with a warning. That output is not for kubectl.";
 
 /// Print one object from a backup set
 #[derive(Debug, Args)]
@@ -71,19 +77,32 @@ pub(super) struct CatArgs {
     /// Print the raw bytes of the value
     #[arg(long)]
     raw: bool,
+    /// Directory with etcd, etcdutl and kube-apiserver to read the set
+    #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
+    programs: Option<std::path::PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn diff(args: &DiffSetsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let first = find_set(&args.operation, &args.first, context)?;
-    let second = find_set(&args.operation, &args.second, context)?;
-    let keys = args.operation.backup_keys(context)?;
-    let mut found = inspect_backup::diff(&first, &second, &keys)?;
+    let second = args
+        .second
+        .as_ref()
+        .map(|name| find_set(&args.operation, name, context))
+        .transpose()?;
+    let mut found = if let Some(second) = &second {
+        inspect_backup::diff(&first, second, &args.operation.backup_keys(context)?)?
+    } else {
+        let site = args.operation.site(context)?;
+        block_on(context, async {
+            Ok(inspect_backup::diff_live(&site, &first).await?)
+        })?
+    };
     found.retain(|resource, _| args.only.is_empty() || args.only.contains(resource));
     match context.format {
         OutputFormat::Json => context.print_json(&json!({
-            "first": args.first, "second": args.second, "resources": found,
+            "first": first.manifest.set, "second": second.map(|set| set.manifest.set), "resources": found,
         }))?,
         OutputFormat::Text => context.print(&table(&found, args.keys))?,
     }
@@ -111,7 +130,7 @@ fn table(found: &BTreeMap<String, ResourceDifference>, keys: bool) -> String {
     for one in found.values().filter(|_| keys) {
         for (sign, keys) in [('-', &one.removed), ('+', &one.added), ('~', &one.changed)] {
             for key in keys {
-                text.push_str(&format!("{sign} {key}\n"));
+                text.push_str(&format!("{sign} {}\n", key.escape_debug()));
             }
         }
     }
@@ -126,6 +145,29 @@ pub(super) fn cat(args: &CatArgs, context: &CommandContext) -> Result<u8, CliFai
         // A reader that went away has had enough.
         let _closed = std::io::stdout().lock().write_all(&entry.value);
         return Ok(0);
+    }
+    if let Some(key) = ObjectKey::parse(&entry.key) {
+        let selection = ObjectSelection {
+            names: vec![format!("{}/{}", key.resource, key.name)],
+            namespace: key.namespace,
+            is_deleted: false,
+            is_exact: true,
+        };
+        let (site, programs) = (
+            args.operation.site_or_none(context)?,
+            set_objects::locate_programs(args.programs.as_deref(), context),
+        );
+        match set_objects::print_manifests((&site, &set), &selection, &programs, context) {
+            Err(why) if !context.cancel.is_cancelled() => {
+                for fault in why.faults {
+                    StderrProgress.warn(
+                        None,
+                        format!("this output is NOT for kubectl: {}", fault.message),
+                    );
+                }
+            }
+            printed => return printed,
+        }
     }
     let document = document(&entry);
     match context.format {

@@ -7,13 +7,13 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::{run_record, set_objects};
 use crate::cluster::ReleaseVersion;
 use crate::journal::{EventSink, RunEnd, RunEvent};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::{StepFailure, WaitControl};
-use crate::operations::tools::backup::drill::{self, DrillDepth, DrillPrograms};
+use crate::operations::tools::backup::drill::{self, DrillDepth};
 use crate::operations::tools::backup::{backup_locations, trial_start};
 use crate::operations::wording::{count_of, format_duration};
 use clap::Args;
@@ -69,8 +69,11 @@ pub(super) struct DrillArgs {
 
 pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
+    let name = (args.set.as_ref())
+        .map(|name| args.operation.resolve_set(name, context))
+        .transpose()?;
     let set = block_on(context, async {
-        let found = match &args.set {
+        let found = match &name {
             Some(name) => backup_locations::find_set(&site.places(), name, &StderrProgress).await?,
             None => drill::newest(&site, &StderrProgress).await?,
         };
@@ -84,15 +87,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         )
         .hint("create one: kopsrun backup create"),
     })?;
-    let wanted = DrillPrograms {
-        image: None,
-        release: None,
-        // The programs run in another directory.
-        configured: (args.programs.as_deref()).map(|dir| context.directory.join(context.path(dir))),
-        path: context
-            .variable("PATH")
-            .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
-    };
+    let wanted = set_objects::locate_programs(args.programs.as_deref(), context);
     let inputs = (&set, args.bundle.as_deref());
     let full = (args.full).then(|| FullDrill::prepare(&site, inputs, &args.operation, context));
     let full = full.transpose()?;

@@ -205,7 +205,8 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
         Ok(backup_locations::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
-    let Some(entry) = entries.iter().find(|e| e.set.manifest.set == args.set) else {
+    let wanted = args.operation.resolve_set(&args.set, context)?;
+    let Some(entry) = entries.iter().find(|e| e.set.manifest.set == wanted) else {
         drop(entries);
         let damaged = listings
             .into_iter()

@@ -260,6 +260,7 @@ fn find_set(
     name: &str,
     context: &CommandContext,
 ) -> Result<BackupSet, CliFailure> {
+    let name = &operation.resolve_set(name, context)?;
     let places = operation.places(context)?;
     let found = block_on(context, async {
         Ok(backup_locations::find_set(&places, name, &StderrProgress).await?)

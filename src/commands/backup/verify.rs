@@ -36,7 +36,8 @@ struct VerifiedSet {
 pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let keys = args.operation.backup_keys(context)?;
     let places = args.operation.places(context)?;
-    let wanted = |name: &str| args.sets.is_empty() || args.sets.iter().any(|set| set == name);
+    let sets = args.operation.resolve_sets(&args.sets, context)?;
+    let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
     let (lines, damaged, closed) = block_on(context, async {
         let (listings, mut closed) = backup_locations::list_locations(&places).await?;
         let (mut lines, mut damaged) = (Vec::new(), Vec::new());
@@ -77,7 +78,7 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
     let known = |name: &String| {
         lines.iter().any(|line| line.set == *name) || damaged.iter().any(|(set, _)| set == name)
     };
-    if let Some(name) = args.sets.iter().find(|name| !known(name)) {
+    if let Some(name) = sets.iter().find(|name| !known(name)) {
         open(closed)?;
         return Err(set_not_found(name));
     }

@@ -18,9 +18,10 @@ Examples:
   kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --plan
   kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --fenced node3 --programs /opt/etcd-v3.5.16
 
-Use this only when the cluster has lost its quorum. All writes since the backup
+Use this when the cluster has lost its quorum. All writes since the backup
 will be lost. The plan shows how many. If the cluster still has a quorum, use
-`kopsrun replace-node` for the failed member: that loses nothing.
+`kopsrun replace-node` for the failed member: that loses nothing. For deleted
+objects use `kopsrun restore objects`. --rollback sets a working cluster back.
 
 You can interrupt this command at any time. To continue, run it again or use
 `kopsrun resume`. The old data stays on the hosts until you run
@@ -54,6 +55,9 @@ pub(super) struct RestoreEtcdArgs {
     /// Allow a backup set that may belong to another cluster
     #[arg(long = "other-cluster")]
     other_cluster: bool,
+    /// Set a cluster that has quorum back to the backup
+    #[arg(long)]
+    rollback: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -73,11 +77,12 @@ pub(super) struct CommitArgs {
 
 pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let options = RestoreEtcdOptions {
-        set: args.set.clone(),
+        set: args.operation.resolve_set(&args.set, context)?,
         overrides: RestoreOverrides {
             fenced: args.fenced.clone(),
             unverified: args.unverified,
             other_cluster: args.other_cluster,
+            rollback: args.rollback,
         },
         programs: args.programs.as_deref().map(|dir| context.path(dir)),
         path: context
@@ -86,10 +91,13 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
     };
     let site = args.operation.site(context)?;
     block_on(context, async {
-        Ok(
-            backup_locations::fetch(&site, Some(&args.set), "", &stderr_progress::StderrProgress)
-                .await?,
+        Ok(backup_locations::fetch(
+            &site,
+            Some(&options.set),
+            "",
+            &stderr_progress::StderrProgress,
         )
+        .await?)
     })?;
     let mode = RunMode {
         plan_only: args.plan,

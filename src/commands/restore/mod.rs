@@ -1,6 +1,7 @@
 //! `kopsrun restore`: puts archives back.
 
 mod etcd;
+mod objects;
 
 use crate::backup::RestoreOptions;
 use crate::cli::block_on;
@@ -16,7 +17,7 @@ use crate::operations::tools::backup_certs::{self, RestoreCertsOptions as Wanted
 use crate::operations::wording::count_of;
 use clap::{Args, Subcommand};
 
-/// Restore etcd or a node's certificates from a backup
+/// Restore objects, etcd or certificates from a backup
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     #[command(subcommand)]
@@ -25,6 +26,7 @@ pub(crate) struct RestoreArgs {
 
 #[derive(Debug, Subcommand)]
 enum RestoreCommand {
+    Objects(objects::RestoreObjectsArgs),
     Certs(RestoreCertsArgs),
     Etcd(etcd::RestoreEtcdArgs),
     Commit(etcd::CommitArgs),
@@ -62,6 +64,7 @@ struct RestoreCertsArgs {
 
 pub(super) fn run(args: &RestoreArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
+        RestoreCommand::Objects(args) => objects::run(args, context),
         RestoreCommand::Certs(args) => certs(args, context),
         RestoreCommand::Etcd(args) => etcd::run(args, context),
         RestoreCommand::Commit(args) => etcd::commit(args, context),
@@ -73,8 +76,9 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
     if !site.inventory.has_host(&args.node) {
         return Err(CliFailure::unknown_host(&args.node, &site.inventory));
     }
+    // Without a name, it takes the newest set that has the node.
+    let set = args.set.as_deref().filter(|name| *name != "latest");
     block_on(context, async {
-        let set = args.set.as_deref();
         // In the same runtime as the restore: the connections that it opens end with their runtime.
         let fetch = backup_locations::fetch(&site, set, &args.node, &StderrProgress);
         slow_hosts::with_notice(&site, context, fetch).await??;
@@ -88,7 +92,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
         )?;
         let wanted = Wanted {
             node: args.node.clone(),
-            set: args.set.clone(),
+            set: set.map(str::to_owned),
             options: RestoreOptions {
                 check: args.check,
                 only: args.only.clone(),

@@ -221,6 +221,13 @@ def backups_are_opened_and_compared(browser):
     viewer.goto(page.url)
     expect(viewer.get_by_role("rowheader", name="leases", exact=True)).to_be_visible()
     assert "/registry/" not in viewer.content()
+    page.go_back()
+    page.get_by_role("link", name="Browse the objects").click()
+    expect(page.get_by_role("link", name="kube-system")).to_be_visible(timeout=60_000)
+    inspect(page, "objects")
+    page.get_by_role("link", name="kube-system").click()
+    expect(page.get_by_role("row").filter(has_text="serviceaccounts/default")).to_contain_text("exists", timeout=60_000)
+    assert viewer.request.get(page.url).status == 403
 
 
 def plan_replacement(page):

@@ -1,12 +1,14 @@
 //! The resources that an API server serves, by its discovery. Names come from the cluster, so only plain ones become parts of a path.
 
 use crate::engine::StepFailure;
-use crate::facts::settings::items;
+use crate::facts::settings::{items, to_text};
 use futures::stream::{self, StreamExt};
 use kopsrun_cluster::kube::KubeClient;
 use serde_json::Value as Json;
 
 const AT_ONCE: usize = 8;
+const NOT_PLAIN: &percent_encoding::AsciiSet =
+    &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
 /// One resource in one version.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,9 +18,41 @@ pub(crate) struct ServedResource {
     pub(crate) plural: String,
     pub(crate) kind: String,
     pub(crate) is_namespaced: bool,
+    pub(crate) short_names: Vec<String>,
 }
 
 impl ServedResource {
+    /// Of a CustomResourceDefinition: in the stored version if that is served, because it needs no conversion. None: no version is served.
+    pub(crate) fn from_definition(definition: &Json) -> Option<Self> {
+        let spec = &definition["spec"];
+        let served = items(&spec["versions"]).filter(|version| version["served"] == true);
+        let version = served.min_by_key(|version| version["storage"] != true)?;
+        let parts = [&spec["group"], &version["name"], &spec["names"]["plural"]];
+        let [group, version, plural] =
+            parts.map(|part| part.as_str().filter(|text| is_plain(text)));
+        Some(Self {
+            api_version: format!("{}/{}", group?, version?),
+            plural: plural?.to_owned(),
+            kind: to_text(&spec["names"]["kind"]),
+            is_namespaced: spec["scope"] == "Namespaced",
+            short_names: items(&spec["names"]["shortNames"]).map(to_text).collect(),
+        })
+    }
+
+    /// As kubectl takes it: `deployments`, `Deployment` or `deploy`, each also with `.apps`.
+    pub(crate) fn is_called(&self, typed: &str) -> bool {
+        let (name, group) = typed.split_once('.').unwrap_or((typed, self.group()));
+        group == self.group()
+            && [&self.plural, &self.kind]
+                .into_iter()
+                .chain(&self.short_names)
+                .any(|own| own.eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn object_path(&self, namespace: Option<&str>, name: &str) -> String {
+        format!("{}/{}", self.path(namespace), encode_segment(name))
+    }
+
     pub(crate) fn group(&self) -> &str {
         self.api_version
             .rsplit_once('/')
@@ -41,7 +75,9 @@ impl ServedResource {
 
     /// Of all its objects, or of those in one namespace.
     pub(crate) fn path(&self, namespace: Option<&str>) -> String {
-        let namespace = namespace.map_or_else(String::new, |name| format!("/namespaces/{name}"));
+        let namespace = namespace.map_or_else(String::new, |name| {
+            format!("/namespaces/{}", encode_segment(name))
+        });
         format!(
             "{}{namespace}/{}",
             version_path(&self.api_version),
@@ -53,6 +89,11 @@ impl ServedResource {
 pub(crate) fn is_plain(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     !text.is_empty() && text.chars().all(allowed)
+}
+
+/// The name of a role may have nearly any character.
+pub(crate) fn encode_segment(name: &str) -> String {
+    percent_encoding::utf8_percent_encode(name, NOT_PLAIN).to_string()
 }
 
 fn version_path(api_version: &str) -> String {
@@ -84,6 +125,7 @@ pub(crate) async fn list_resources(kube: &KubeClient) -> Result<Vec<ServedResour
                     .to_owned(),
                 kind: one["kind"].as_str()?.to_owned(),
                 is_namespaced: one["namespaced"] == true,
+                short_names: items(&one["shortNames"]).map(to_text).collect(),
             })
         };
         Ok::<_, StepFailure>(Vec::from_iter(listed.filter_map(resource)))

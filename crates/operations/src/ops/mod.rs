@@ -16,6 +16,7 @@ pub mod renew_certs;
 pub mod replace_node;
 mod request;
 pub mod restore_etcd;
+pub mod restore_objects;
 pub mod rotate_certs;
 pub mod rotate_secrets;
 pub mod start_etcd;
@@ -94,6 +95,7 @@ define_requests! {
     ReplaceNode(replace_node::ReplaceOptions),
     RescueEtcd(recover_etcd::RescueOptions),
     RestoreEtcd(restore_etcd::RestoreEtcdOptions),
+    RestoreObjects(restore_objects::RestoreObjectsOptions),
     RotateCerts(rotate_certs::RotateCertsOptions),
     RotateSecrets(rotate_secrets::RotateOptions),
     StartEtcd(start_etcd::ColdstartOptions),

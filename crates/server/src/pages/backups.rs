@@ -35,7 +35,7 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
         backup => Serde(backup),
         contents => Serde(&backup.contents),
         others => others.map(|one| one.set.clone()).collect::<Vec<_>>(),
-        ..page.operation_forms(&["backup-drill", "restore-etcd"])
+        ..page.operation_forms(&["backup-drill", "restore-objects", "restore-etcd"])
     };
     page.render("backup.html", values)
 }
@@ -44,22 +44,30 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
 type SetComparison = (String, String, BTreeMap<String, ResourceDifference>);
 
 /// Only sets on the controller: viewing a page downloads nothing.
+pub(super) fn find_local_set(
+    site: &ClusterSite,
+    name: &str,
+) -> Result<kopsrun_backup::BackupSet, ApiError> {
+    let listing =
+        kopsrun_backup::list(&site.backups).map_err(|why| ApiError::upstream(why.to_string()))?;
+    let found = listing
+        .sets
+        .into_iter()
+        .find(|set| set.manifest.set == name);
+    found.ok_or_else(|| {
+        ApiError::not_found(format!(
+            "backup set {name} is not on the controller; verifying it downloads it from its store"
+        ))
+    })
+}
+
 fn compare_sets(site: &ClusterSite, names: [&str; 2]) -> Result<SetComparison, ApiError> {
-    let listing = kopsrun_backup::list(&site.backups);
-    let sets = listing
-        .map_err(|why| ApiError::upstream(why.to_string()))?
-        .sets;
-    let find = |name: &str| {
-        let found = sets.iter().find(|set| set.manifest.set == name);
-        found.ok_or_else(|| {
-            ApiError::not_found(format!(
-                "backup set {name} is not on the controller; verifying it downloads it from its store"
-            ))
-        })
-    };
-    let mut pair = [find(names[0])?, find(names[1])?];
+    let mut pair = [
+        find_local_set(site, names[0])?,
+        find_local_set(site, names[1])?,
+    ];
     pair.sort_by_key(|set| set.manifest.taken);
-    let [older, newer] = pair;
+    let [older, newer] = &pair;
     let differences = inspect_backup::diff(older, newer, &site.backup_keys);
     let differences = differences.map_err(|why| ApiError::invalid_request(why.message))?;
     Ok((

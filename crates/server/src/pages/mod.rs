@@ -10,6 +10,7 @@ mod format;
 mod healing;
 mod node;
 mod node_list;
+mod objects;
 mod operations;
 mod report;
 mod request;
@@ -49,6 +50,7 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "node_list.html",
         "backup.html",
         "compare.html",
+        "objects.html",
         "host_key.html",
         "runs.html",
         "run.html",
@@ -84,6 +86,7 @@ pub fn router(gate: Arc<Authenticator>) -> Router<Arc<ClusterService>> {
         .route("/backups", get(backups::list))
         .route("/backups/{name}", get(backups::show))
         .route("/backups/{name}/compare", get(backups::compare))
+        .route("/backups/{name}/objects", get(objects::browse))
         .route("/certificates", get(certificates::show))
         .route("/schedules", get(operations::schedules))
         .route("/schedules/{name}/{verb}", post(actions::schedule))

@@ -95,4 +95,7 @@ pub struct RestoreOverrides {
     pub fenced: Vec<String>,
     pub unverified: bool,
     pub other_cluster: bool,
+    /// Also a cluster that has its quorum is set back.
+    #[serde(default)]
+    pub rollback: bool,
 }

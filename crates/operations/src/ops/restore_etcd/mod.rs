@@ -57,6 +57,7 @@ pub(crate) struct RestoreFindings {
     notes: Vec<String>,
     /// Hosts that get no member.
     empty_hosts: Vec<String>,
+    taint_step: Option<crate::engine::SharedStep>,
 }
 
 /// Without a quorum there is no lock in the cluster: the one on the controller has to do.
@@ -82,7 +83,7 @@ impl Operation for RestoreEtcdOptions {
             && begun != plan.intent
         {
             return Err(StepFailure::new(format!(
-            "this run can't be resumed: etcd has recovered and lost quorum again, or the hosts have changed. Restoring {} \
+            "this run can't be resumed: etcd has had a quorum since, or the hosts have changed. Restoring {} \
              needs a new run",
             begun.set
         ))
@@ -92,6 +93,13 @@ impl Operation for RestoreEtcdOptions {
             begun.set
         ))
         .into());
+        }
+        let mut taint_step = None;
+        if observed.facts.quorum.is_some() && !plan.running {
+            taint_step = Box::pin(steps::fenced_nodes::plan_step(cx)).await;
+            // The lock would go with the data, so it only shows that no other run is at work.
+            crate::steps::lock_cluster(cx).await?;
+            cx.unlock_cluster().await;
         }
         let (control_plane_hosts, unreached) = connect_planes(&cx.site).await?;
         let remotes = member_host::all_remotes(&observed.hosts, &control_plane_hosts);
@@ -125,15 +133,14 @@ impl Operation for RestoreEtcdOptions {
             context: restore,
             notes: [plan.notes, observed.notes, unreached, key_notes].concat(),
             empty_hosts: observed.empty,
+            taint_step,
         })
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context)).with_intent(
-            INTENT,
-            None,
-            &facts.context.intent,
-        );
+        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
+            .ends_with(facts.taint_step.clone())
+            .with_intent(INTENT, None, &facts.context.intent);
         Ok(OperationPlan::new(
             format!("Restore etcd from {}", self.set),
             part,
@@ -299,6 +306,7 @@ mod tests {
             verified: std::sync::OnceLock::new(),
         };
         let facts = RestoreFindings {
+            taint_step: None,
             context: Arc::new(context),
             notes: Vec::new(),
             empty_hosts: Vec::new(),

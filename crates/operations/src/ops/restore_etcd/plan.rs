@@ -54,7 +54,7 @@ pub fn plan(
     }
     gates(facts, overrides)?;
     // What is left of a cluster that was at work isn't mixed with the backup: it gets ids of its own again.
-    let intent = match ours.filter(|_| !facts.served) {
+    let intent = match ours.filter(|_| !facts.served && facts.quorum.is_none()) {
         Some(intent) => intent.clone(),
         None => decide(facts, token),
     };
@@ -117,7 +117,7 @@ const STOP: &str = concat!(
 );
 
 fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
-    if let Some(now) = &facts.quorum {
+    if let Some(now) = facts.quorum.as_ref().filter(|_| !overrides.rollback) {
         // Before anybody stops a healthy etcd for a restore that can't work.
         if now.unwell.is_empty() {
             for machine in &facts.machines {
@@ -150,8 +150,9 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
         }
         return Err(match now.unwell.as_slice() {
             [] => failure
-                .hint("if the cluster works, there is nothing to restore; to see the members: kopsrun etcd status")
-                .hint(format!("to go back to the backup anyway, on every etcd host: {STOP}")),
+                .hint(format!("to get deleted objects back and keep all else: kopsrun restore objects {} TYPE/NAME", facts.set))
+                .hint("if they were deleted minutes ago, at once: kopsrun restore objects --deleted")
+                .hint(format!("to set the whole cluster back: kopsrun restore etcd {} --rollback", facts.set)),
             unwell => unwell.iter().fold(failure, |f, member| {
                 f.hint(format!(
                     "replace the unhealthy member {member} instead: kopsrun replace-node NODE"
@@ -321,6 +322,9 @@ fn notes(
             facts.set_revision, facts.seen_where
         ),
     }];
+    if facts.quorum.is_some() {
+        notes.push("ROLLBACK of a working cluster: its API is down meanwhile, newer pods end, and the data in volumes is not set back".to_owned());
+    }
     notes.push(match intent.bump {
         Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that watchers resync"),
         None => format!(

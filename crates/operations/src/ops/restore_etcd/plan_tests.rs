@@ -111,6 +111,7 @@ fn with_a_quorum_nothing_is_restored() {
         ..quorum
     });
     let all = RestoreOverrides {
+        rollback: false,
         unverified: true,
         other_cluster: true,
         fenced: Vec::new(),
@@ -145,11 +146,7 @@ fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
     let mut facts = lost();
     facts.machines.truncate(1);
     facts.quorum = serves(7, 1, 1);
-    refused(
-        &facts,
-        &RestoreOverrides::default(),
-        &["nothing to restore"],
-    );
+    refused(&facts, &RestoreOverrides::default(), &["--rollback"]);
     if let Some(quorum) = &mut facts.quorum {
         quorum.has = Some((5, 3));
     }
@@ -165,11 +162,7 @@ fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
     );
     // A healthy cluster isn't stopped for another one's backup.
     facts.foreign = Some("its CA".to_owned());
-    refused(
-        &facts,
-        &RestoreOverrides::default(),
-        &["nothing to restore"],
-    );
+    refused(&facts, &RestoreOverrides::default(), &["--rollback"]);
 }
 
 /// Somebody goes on with a restore that was killed after the start, when the cluster has been at work for weeks.

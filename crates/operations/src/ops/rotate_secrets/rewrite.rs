@@ -124,6 +124,7 @@ mod tests {
     #[test]
     fn key_in_etcd_leads_to_its_object() {
         let resource = |api_version: &str, plural: &str, is_namespaced| ServedResource {
+            short_names: Vec::new(),
             api_version: api_version.to_owned(),
             plural: plural.to_owned(),
             kind: String::new(),

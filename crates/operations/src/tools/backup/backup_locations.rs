@@ -9,6 +9,7 @@ use futures::future::join_all;
 use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
 use kopsrun_backup::{BackupError, BackupSet, SetListing, UnpackDirectory};
 use kopsrun_journal::EventSink;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -148,6 +149,69 @@ pub async fn find_set(
     );
     let hints = failed.iter().flat_map(|why| why.hints.clone());
     Err(hints.fold(StepFailure::new(message), StepFailure::hint))
+}
+
+/// [`find_set`] for a set that must exist.
+pub async fn require_set(
+    places: &BackupLocations,
+    name: &str,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let missing = || {
+        StepFailure::new(format!("there is no backup set {name}"))
+            .hint("list them: kopsrun backup list")
+    };
+    find_set(places, name, sink).await?.ok_or_else(missing)
+}
+
+/// The `wanted` sets here and in the stores, the newest first. A store that fails and a set that can't be used get a warning.
+pub(super) async fn list_names(
+    places: &BackupLocations,
+    wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
+    sink: &dyn EventSink,
+) -> Result<Vec<String>, StepFailure> {
+    let (listings, closed) = list_locations(places).await?;
+    let damaged = listings
+        .iter()
+        .flat_map(|one| one.found.damaged.last())
+        .map(|(name, why)| format!("{name}: {why}"));
+    for why in closed.into_iter().map(|why| why.message).chain(damaged) {
+        sink.warn(None, format!("there may be newer backup sets: {why}"));
+    }
+    let sets = listings
+        .iter()
+        .flat_map(|one| &one.found.sets)
+        .filter(|set| wanted(set));
+    let sets = BTreeSet::from_iter(sets.map(|set| (set.manifest.taken, &set.manifest.set)));
+    Ok(sets
+        .into_iter()
+        .rev()
+        .map(|(_, name)| name.clone())
+        .collect())
+}
+
+/// The name of the newest set with a snapshot; with `site`, of that cluster.
+pub async fn find_latest(
+    places: &BackupLocations,
+    site: Option<&ClusterSite>,
+    sink: &dyn EventSink,
+) -> Result<String, StepFailure> {
+    let is_ours = match site {
+        Some(site) => Some(cluster_identity::sets_of_this_cluster(site).await?),
+        None => None,
+    };
+    let wanted = |set: &BackupSet| {
+        set.manifest.snapshot.is_some() && is_ours.as_ref().is_none_or(|is_ours| is_ours(set))
+    };
+    let name = list_names(places, &wanted, sink).await?.into_iter().next();
+    let name = name.ok_or_else(|| {
+        StepFailure::new(
+            "`latest` means nothing: this cluster has no backup set with an etcd snapshot",
+        )
+        .hint("list all sets: kopsrun backup list")
+    })?;
+    sink.inform(None, format!("the latest backup set is {name}"));
+    Ok(name)
 }
 
 /// Make sure that a restore finds the set, or any of this node, here. What is here already is left to it, in whatever state.

@@ -1,7 +1,10 @@
 //! `backup diff` and `backup cat`: what is in snapshots, without an etcd.
 
 use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::etcd::status;
 use crate::tools::backup::snapshot;
+use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::snapshot::objects::{self, LatestEntry, ObjectLookup, ResourceDifference};
 use kopsrun_backup::{BackupSet, DecryptionKeys, PlainFile};
 use std::collections::BTreeMap;
@@ -44,10 +47,29 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
     }
 }
 
-fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, StepFailure> {
-    let snapshot_manifest = set.manifest.snapshot.as_ref().ok_or_else(|| {
+/// What has happened in the live etcd since the set was taken. Only keys are read from it.
+pub async fn diff_live(
+    site: &ClusterSite,
+    set: &BackupSet,
+) -> Result<BTreeMap<String, ResourceDifference>, StepFailure> {
+    let now = status::open(site).await?.0.list_key_revisions().await?;
+    let (set, keys) = (set.clone(), site.backup_keys.clone());
+    let compare = move || {
+        objects::diff_revisions(open(&set, &keys)?.path(), now)
+            .map_err(|why| StepFailure::new(why.to_string()))
+    };
+    tokio::task::spawn_blocking(compare)
+        .await
+        .map_err(|why| StepFailure::new(why.to_string()))?
+}
+
+pub(super) fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, StepFailure> {
+    set.manifest.snapshot.as_ref().ok_or_else(|| {
         StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set))
             .hint("see which sets have a snapshot: kopsrun backup list")
-    })?;
-    Ok(snapshot::open(set, snapshot_manifest, keys)?)
+    })
+}
+
+pub(super) fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, StepFailure> {
+    Ok(snapshot::open(set, require_snapshot(set)?, keys)?)
 }

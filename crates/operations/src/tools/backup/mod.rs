@@ -11,6 +11,7 @@ pub(crate) mod record;
 pub mod safety_set;
 pub mod schedule;
 pub mod snapshot;
+pub mod stored_objects;
 
 pub(crate) use drill_api_server::read_set_encryption;
 pub use drill_api_server::trial_start;

@@ -4,6 +4,7 @@ mod aside;
 mod authorities;
 mod backup;
 mod control_plane;
+pub(super) mod fenced_nodes;
 pub(super) mod keys;
 mod kubelets;
 mod prepare;

@@ -49,6 +49,8 @@ const FLAGS: &[&str] = &[
     "--service-account-signing-key-file=api.key",
     // Each read is to come from etcd, and memory is not spent on a second copy of it.
     "--watch-cache=false",
+    // Deleted objects are read from the history.
+    "--etcd-compaction-interval=0",
     "--enable-priority-and-fairness=false",
     "--profiling=false",
 ];

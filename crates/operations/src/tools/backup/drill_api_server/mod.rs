@@ -7,7 +7,7 @@ mod credentials;
 mod etcd_directory;
 mod find_program;
 mod launch;
-mod read_objects;
+pub(super) mod read_objects;
 pub mod trial_start;
 
 use super::drill::{DrillPrograms, note};
@@ -24,6 +24,7 @@ use kopsrun_backup::{ApiServerReads, BackupSet};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcdHost, TrialResult};
+use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::{EventSink, MessageLevel};
 use kopsrun_safe_types::secret::Secret;
 use std::path::Path;
@@ -69,8 +70,14 @@ impl ApiServerDrill<'_> {
             note(self.sink, MessageLevel::Info, text.to_owned());
             return Ok(None);
         }
-        match self.read_anywhere(etcd).await {
-            Ok(reads) => Ok(Some(reads)),
+        let stored = &self.snapshot.summary.resources;
+        let read =
+            |kube, has_keys| async move { read_objects::read_all(&kube, stored, has_keys).await };
+        match self.read_anywhere(etcd, &read).await {
+            Ok((reads, version)) => Ok(Some(ApiServerReads {
+                version: format!("v{version}"),
+                ..reads
+            })),
             Err(ApiDrillError::Failed(failure)) => Err(failure),
             Err(ApiDrillError::Unavailable(why)) => {
                 let text = format!("only etcd is checked, Secrets were NOT read: {why}");
@@ -80,7 +87,27 @@ impl ApiServerDrill<'_> {
         }
     }
 
-    async fn read_anywhere(&self, etcd: &TrialResult) -> Result<ApiServerReads, ApiDrillError> {
+    /// `read` gets a client of the API server, and whether that has encryption keys.
+    pub(super) async fn read_with<T, F: Future<Output = Result<T, StepFailure>>>(
+        &self,
+        etcd: &TrialResult,
+        read: &impl Fn(KubeClient, bool) -> F,
+    ) -> Result<T, StepFailure> {
+        match self.read_anywhere(etcd, read).await {
+            Ok((result, _)) => Ok(result),
+            Err(ApiDrillError::Failed(failure)) => Err(failure),
+            Err(ApiDrillError::Unavailable(why)) => Err(StepFailure::new(format!(
+                "no API server can read the backup set: {why}"
+            ))),
+        }
+    }
+
+    /// With the API server's version.
+    async fn read_anywhere<T, F: Future<Output = Result<T, StepFailure>>>(
+        &self,
+        etcd: &TrialResult,
+        read: &impl Fn(KubeClient, bool) -> F,
+    ) -> Result<(T, ReleaseVersion), ApiDrillError> {
         let config = self.read_encryption_config().await?;
         let config = config.as_ref();
         let mut control_plane_hosts = groups::control_plane_hosts(self.site);
@@ -89,14 +116,14 @@ impl ApiServerDrill<'_> {
                 let found = ApiServerProgram::find_on_controller(self.programs, self.version());
                 if let Some(program) = found.await {
                     let directory = EtcdDirectory::on_controller(self.scratch);
-                    return self.read_in(&directory, &program, config).await;
+                    return self.read_in(&directory, &program, config, read).await;
                 }
             }
             TrialResult::Node(etcd) if control_plane_hosts.contains(&etcd.remote.name) => {
                 control_plane_hosts.retain(|host| *host != etcd.remote.name);
                 if let Some(program) = self.find_on_node(&etcd.remote).await {
                     let directory = EtcdDirectory::on_node(etcd);
-                    return self.read_in(&directory, &program, config).await;
+                    return self.read_in(&directory, &program, config, read).await;
                 }
             }
             TrialResult::Node(_) => {}
@@ -108,7 +135,7 @@ impl ApiServerDrill<'_> {
         let connect = |host| self.site.host_within(host, CONNECT);
         let remotes = join_all(control_plane_hosts.iter().map(String::as_str).map(connect)).await;
         for remote in remotes.into_iter().flatten().flatten() {
-            if let Some(reads) = self.read_with_second_etcd(&remote, config).await? {
+            if let Some(reads) = self.read_with_second_etcd(&remote, config, read).await? {
                 return Ok(reads);
             }
         }
@@ -120,11 +147,12 @@ impl ApiServerDrill<'_> {
     }
 
     /// None: the node lacks one of the two programs.
-    async fn read_with_second_etcd(
+    async fn read_with_second_etcd<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
         remote: &RemoteHost,
         config: Option<&Secret<Vec<u8>>>,
-    ) -> Result<Option<ApiServerReads>, ApiDrillError> {
+        read: &impl Fn(KubeClient, bool) -> F,
+    ) -> Result<Option<(T, ReleaseVersion)>, ApiDrillError> {
         let Some(program) = self.find_on_node(remote).await else {
             return Ok(None);
         };
@@ -142,25 +170,25 @@ impl ApiServerDrill<'_> {
             Err(why) => return Err(ApiDrillError::Unavailable(why.to_string())),
         };
         let directory = EtcdDirectory::on_node(&etcd);
-        let reads = self.read_in(&directory, &program, config).await;
+        let reads = self.read_in(&directory, &program, config, read).await;
         etcd.stop().await;
         reads.map(Some)
     }
 
-    async fn read_in(
+    async fn read_in<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
         directory: &EtcdDirectory,
         program: &ApiServerProgram,
         config: Option<&Secret<Vec<u8>>>,
-    ) -> Result<ApiServerReads, ApiDrillError> {
+        read: &impl Fn(KubeClient, bool) -> F,
+    ) -> Result<(T, ReleaseVersion), ApiDrillError> {
         launch::check_memory(directory, self.snapshot.size).await?;
         let (version, host) = (program.version, directory.host_name());
         let text = format!("starting a temporary API server v{version} on {host}");
         note(self.sink, MessageLevel::Info, text);
         let read = async {
             let kube = launch::start(directory, program, config).await?;
-            let stored = &self.snapshot.summary.resources;
-            let reads = read_objects::read_all(&kube, stored, config.is_some()).await;
+            let reads = read(kube, config.is_some()).await;
             // Neither this nor a lost connection says anything about the set.
             if reads.is_err()
                 && directory
@@ -171,11 +199,7 @@ impl ApiServerDrill<'_> {
             {
                 return Err(ApiDrillError::Unavailable(launch::KILLED.to_owned()));
             }
-            let reads = reads?;
-            Ok(ApiServerReads {
-                version: format!("v{version}"),
-                ..reads
-            })
+            Ok((reads?, version))
         };
         let reads = tokio::select! {
             reads = read => reads,

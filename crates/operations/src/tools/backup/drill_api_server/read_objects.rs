@@ -2,8 +2,9 @@
 
 use crate::engine;
 use crate::engine::StepFailure;
-use crate::facts::api_resources::is_plain;
+use crate::facts::api_resources::{ServedResource, is_plain};
 use crate::facts::settings::items;
+use crate::tools::backup::stored_objects::select::DEFINITIONS;
 use kopsrun_backup::ApiServerReads;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use serde_json::Value as Json;
@@ -15,7 +16,6 @@ const PAGE: u64 = 100;
 /// For one page: the API server answers before it knows the custom resources.
 const PATIENCE: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(200);
-const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 const WEBHOOKS: [&str; 2] = [
     "mutatingwebhookconfigurations",
     "validatingwebhookconfigurations",
@@ -71,15 +71,8 @@ pub(super) async fn read_all(
     Ok(reads)
 }
 
-/// In the stored version if that is served, because it needs no conversion. None: no version is served.
 fn list_path(definition: &Json) -> Option<String> {
-    let spec = &definition["spec"];
-    let served = items(&spec["versions"]);
-    let served = served.filter(|version| version["served"] == true);
-    let version = served.min_by_key(|version| version["storage"] != true)?;
-    let parts = [&spec["group"], &version["name"], &spec["names"]["plural"]];
-    let [group, version, plural] = parts.map(|part| part.as_str().filter(|text| is_plain(text)));
-    Some(format!("/apis/{}/{}/{}", group?, version?, plural?))
+    Some(ServedResource::from_definition(definition)?.path(None))
 }
 
 /// How many objects there are; an error if fewer than `stored`.
@@ -87,25 +80,34 @@ pub(super) async fn list(
     kube: &KubeClient,
     path: &str,
     stored: u64,
+    visit: impl FnMut(&Json),
+) -> Result<u64, String> {
+    match visit_pages(kube, (path, ""), stored, visit).await? {
+        count if count < stored => Err(format!("it lists {count}, but the snapshot has {stored}")),
+        count => Ok(count),
+    }
+}
+
+/// Returns how many objects there are. `query` is for the first page. It ends after about `most` objects.
+pub(crate) async fn visit_pages(
+    kube: &KubeClient,
+    (path, query): (&str, &str),
+    most: u64,
     mut visit: impl FnMut(&Json),
 ) -> Result<u64, String> {
-    let (mut count, mut next) = (0, String::new());
-    for _ in 0..stored / PAGE + 2 {
-        let page = read_page(kube, &format!("{path}?limit={PAGE}&continue={next}")).await?;
+    let (mut count, mut query) = (0, query.to_owned());
+    for _ in 0..most / PAGE + 2 {
+        let page = read_page(kube, &format!("{path}?limit={PAGE}&{query}")).await?;
         for object in items(&page["items"]) {
             visit(object);
             count += 1;
         }
         match page["metadata"]["continue"].as_str() {
-            Some(token) if is_plain(token) => token.clone_into(&mut next),
+            Some(token) if is_plain(token) => query = format!("continue={token}"),
             _ => break,
         }
     }
-    if count >= stored {
-        Ok(count)
-    } else {
-        Err(format!("it lists {count}, but the snapshot has {stored}"))
-    }
+    Ok(count)
 }
 
 async fn read_page(kube: &KubeClient, path: &str) -> Result<Json, String> {

@@ -135,6 +135,7 @@ mod tests {
 
     fn budgets(api_version: &str) -> ServedResource {
         ServedResource {
+            short_names: Vec::new(),
             api_version: api_version.to_owned(),
             plural: "poddisruptionbudgets".to_owned(),
             kind: "PodDisruptionBudget".to_owned(),

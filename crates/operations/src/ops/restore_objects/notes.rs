@@ -1,0 +1,182 @@
+//! What the plan says. It names objects, and never shows their content.
+
+use super::decide::{ObjectAction, ObjectDecisions};
+use crate::facts::settings::items;
+use crate::tools::backup::stored_objects::manifest::CreationStage;
+use crate::tools::backup::stored_objects::{ObjectRole, RECREATED, SelectedObjects};
+use crate::wording::{count_of, format_duration, list_some};
+use kopsrun_backup::BackupSet;
+use kopsrun_backup::snapshot::history::ObjectKey;
+
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn list_notes(
+    set: &BackupSet,
+    decisions: &ObjectDecisions,
+    found: &SelectedObjects,
+) -> Vec<String> {
+    let age = format_duration(
+        jiff::Timestamp::now()
+            .duration_since(set.manifest.taken)
+            .as_secs_f64(),
+    );
+    let end = set
+        .manifest
+        .snapshot
+        .as_ref()
+        .map_or(0, |one| one.summary.revision);
+    let source = if decisions
+        .objects
+        .iter()
+        .any(|one| one.stored.revision < end)
+    {
+        format!(
+            "the backup set is {age} old, and has these objects as they were right before a deletion"
+        )
+    } else {
+        format!("the backup set is {age} old: later changes to these objects don't come back")
+    };
+    let losses = decisions
+        .losses
+        .iter()
+        .map(|loss| format!("DATA NOT RESTORED: {loss}"));
+    let mut notes = [
+        losses.collect(),
+        vec![source],
+        describe_actions(decisions, found),
+        decisions.warnings.clone(),
+    ]
+    .concat();
+    for tool in BTreeSet::from_iter(
+        decisions
+            .list_changes()
+            .filter_map(|one| find_gitops_tool(&one.stored.body)),
+    ) {
+        notes.push(format!("{tool} manages some of these objects, and may delete them again: correct the repository, or pause the sync first"));
+    }
+    if !found.deleted_twice.is_empty() {
+        notes.push(format!("deleted more than once, so the LAST version comes back (an earlier set may have the first): {}", list_some(found.deleted_twice.iter().map(ToString::to_string))));
+    }
+    if !found.other_deletions.is_empty() {
+        notes.push(format!(
+            "this set's history has more deletions (--all selects them too): {}",
+            list_some(found.other_deletions.iter().map(ToString::to_string))
+        ));
+    }
+    notes
+}
+
+/// A line for each action and resource.
+pub(super) fn describe_actions(
+    decisions: &ObjectDecisions,
+    found: &SelectedObjects,
+) -> Vec<String> {
+    let shown = decisions.objects.iter().filter(|one| {
+        one.action != ObjectAction::Exists || one.stored.role != ObjectRole::Required
+    });
+    let all = shown
+        .map(|one| (one.action, &one.stored.key))
+        .chain(
+            found
+                .recreated
+                .iter()
+                .map(|key| (ObjectAction::Skip(RECREATED), key)),
+        )
+        .chain(
+            found
+                .unreadable
+                .iter()
+                .map(|(key, _)| (ObjectAction::Skip("they can't be read"), key)),
+        );
+    let mut groups = BTreeMap::<_, BTreeMap<&str, Vec<&ObjectKey>>>::new();
+    for (action, key) in all {
+        groups
+            .entry(action)
+            .or_default()
+            .entry(&key.resource)
+            .or_default()
+            .push(key);
+    }
+    let mut lines = Vec::new();
+    for (action, resources) in groups {
+        let (verb, why) = match action {
+            ObjectAction::Create => ("create", String::new()),
+            ObjectAction::Overwrite => ("OVERWRITE", String::new()),
+            ObjectAction::Finish => ("finish", " of an interrupted restore".to_owned()),
+            ObjectAction::Relink => (
+                "link",
+                " to their restored owners, and keep their content".to_owned(),
+            ),
+            ObjectAction::Rebind => ("bind", " to their claims again".to_owned()),
+            ObjectAction::Differs(why) => {
+                ("keep", format!(" that exist with OTHER content ({why})"))
+            }
+            ObjectAction::Exists => {
+                lines.push(format!(
+                    "unchanged: {}",
+                    count_of(resources.values().flatten().count(), "object")
+                ));
+                continue;
+            }
+            ObjectAction::Skip(RECREATED) => {
+                lines.push(format!(
+                    "skip, because {RECREATED}: {}",
+                    list_some(
+                        resources
+                            .iter()
+                            .map(|(resource, keys)| format!("{resource} ({})", keys.len()))
+                    )
+                ));
+                continue;
+            }
+            ObjectAction::Skip(why) => ("skip", format!(", because {why}")),
+        };
+        let name = |key: &&ObjectKey| {
+            key.namespace.as_ref().map_or_else(
+                || key.name.clone(),
+                |namespace| format!("{namespace}/{}", key.name),
+            )
+        };
+        lines.extend(resources.iter().map(|(resource, keys)| {
+            format!(
+                "{verb} {resource}{why}: {}",
+                list_some(keys.iter().map(name))
+            )
+        }));
+    }
+    lines
+}
+
+fn find_gitops_tool(object: &Json) -> Option<&'static str> {
+    let metadata = &object["metadata"];
+    let keys = ["labels", "annotations"]
+        .into_iter()
+        .filter_map(|field| metadata[field].as_object())
+        .flatten()
+        .map(|(key, _)| key.as_str());
+    let mut marks =
+        keys.chain(items(&metadata["managedFields"]).filter_map(|one| one["manager"].as_str()));
+    marks.find_map(|mark| {
+        mark.starts_with("argocd")
+            .then_some("Argo CD")
+            .or(mark.contains("toolkit.fluxcd.io/").then_some("Flux"))
+    })
+}
+
+/// The run doesn't wait for them.
+pub(super) fn advise_pods(decisions: &ObjectDecisions) -> Option<String> {
+    let workloads = decisions
+        .list_changes()
+        .filter(|one| one.stored.creation_stage() == CreationStage::Workloads);
+    let namespaces =
+        BTreeSet::from_iter(workloads.filter_map(|one| one.stored.key.namespace.as_ref()));
+    let place = if namespaces.len() > 1 {
+        "-A".to_owned()
+    } else {
+        format!("-n {}", namespaces.first()?)
+    };
+    Some(format!(
+        "check that the pods start: kubectl get pods {place}"
+    ))
+}

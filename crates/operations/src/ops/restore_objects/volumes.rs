@@ -1,0 +1,123 @@
+//! Whether a claim gets its volume back. Pure.
+
+use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
+use crate::facts::settings::to_text;
+use crate::tools::backup::stored_objects::manifest::remove_fields;
+use crate::tools::backup::stored_objects::select::{CLAIMS, VOLUMES};
+use kopsrun_backup::snapshot::history::ObjectKey;
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
+const DELETED: &str = "their reclaim policy has deleted their data";
+
+fn is_retained(volume: &Json) -> bool {
+    volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
+}
+
+/// The action for the volume of this claim, or what has become of it.
+fn judge_volume(claim: &PlannedObject, volume: &PlannedObject) -> Result<ObjectAction, String> {
+    let Some(live) = &volume.live else {
+        return match volume.action {
+            ObjectAction::Skip(DELETED) => Err("was deleted with its data".to_owned()),
+            ObjectAction::Skip(_) => Err("is skipped".to_owned()),
+            action => Ok(action),
+        };
+    };
+    let (holder, key) = (&live["spec"]["claimRef"], &claim.stored.key);
+    if !holder.is_null()
+        && (holder["name"] != key.name || holder["namespace"].as_str() != key.namespace.as_deref())
+    {
+        return Err(format!(
+            "belongs to the claim {}/{} now",
+            to_text(&holder["namespace"]),
+            to_text(&holder["name"])
+        ));
+    }
+    if holder["uid"].is_null()
+        || claim
+            .live
+            .as_ref()
+            .is_some_and(|now| now["metadata"]["uid"] == holder["uid"])
+    {
+        let is_recycled =
+            holder.is_null() && live["spec"]["persistentVolumeReclaimPolicy"] == "Recycle";
+        return if is_recycled {
+            Err("was recycled".to_owned())
+        } else {
+            Ok(volume.action)
+        };
+    }
+    match volume.action {
+        ObjectAction::Skip(_) => Err("is skipped".to_owned()),
+        // It still has the old claim's UID (<https://github.com/kubernetes/kubernetes/issues/65581>).
+        _ if is_retained(live) => Ok(ObjectAction::Rebind),
+        _ => Err("is about to be deleted (set its persistentVolumeReclaimPolicy to Retain NOW, then repeat the restore)".to_owned()),
+    }
+}
+
+impl ObjectDecisions {
+    pub(super) fn decide_volumes(&mut self, allows_empty: bool) {
+        let mut volumes = BTreeMap::new();
+        for (index, one) in self
+            .objects
+            .iter_mut()
+            .enumerate()
+            .filter(|(_, one)| one.stored.key.resource == VOLUMES)
+        {
+            if one.action == ObjectAction::Create
+                && !is_retained(&one.stored.body)
+                && !one.stored.body["spec"]["claimRef"]["uid"].is_null()
+            {
+                one.action = ObjectAction::Skip(DELETED);
+            }
+            volumes.insert(one.stored.key.clone(), index);
+        }
+        for index in 0..self.objects.len() {
+            let claim = &self.objects[index];
+
+            if claim.stored.key.resource != CLAIMS || matches!(claim.action, ObjectAction::Skip(_))
+            {
+                continue;
+            }
+            let (key, name) = (
+                claim.stored.key.clone(),
+                to_text(&claim.stored.body["spec"]["volumeName"]),
+            );
+            let place = volumes
+                .get(&ObjectKey::new(None, VOLUMES, &name))
+                .copied()
+                .ok_or_else(|| "is not in the backup set".to_owned());
+            // Anybody may write the name of any volume into a claim. But the two may have been bound after the moment that is restored.
+            let live = place
+                .as_ref()
+                .ok()
+                .and_then(|place| self.objects[*place].live.as_ref());
+            if claim.stored.body["status"]["phase"] != "Bound"
+                && live.is_none_or(|live| {
+                    live["spec"]["claimRef"]["uid"] != claim.stored.body["metadata"]["uid"]
+                })
+            {
+                continue;
+            }
+            let verdict =
+                place.and_then(|place| Ok((place, judge_volume(claim, &self.objects[place])?)));
+            let has_other = claim
+                .live
+                .as_ref()
+                .is_some_and(|live| live["spec"]["volumeName"] != name);
+            match verdict {
+                Ok(_) if has_other => self.losses.push(format!("{key} was created again, and doesn't use its old volume {name}; stop its pods and delete it, then repeat the restore")),
+                Ok((place, action)) => {
+                    self.objects[place].action = action;
+                    self.bound_claims.insert(key);
+                }
+                Err(why) if has_other || allows_empty && claim.live.is_none() => {
+                    self.warnings.push(format!("DATA LOST: the volume {name} {why}, so {key} starts with an empty one"));
+                    remove_fields(&mut self.objects[index].manifest, "/spec", &["volumeName"]);
+                }
+                // The claim is created all the same: a StatefulSet or an operator would make an empty one in its place.
+                Err(why) => self.losses.push(format!("the volume {name} {why}, so {key} stays Pending; for an empty volume, delete the claim if it exists, and add: --empty-volumes")),
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! `--deleted`: a new backup set saves etcd's history before it is compacted.
+
+use super::select::{DEFINITIONS, HistorySelector, NAMESPACES, list_containers};
+use super::{ObjectSelection, OpenSnapshot};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups};
+use crate::facts::api_resources::list_resources;
+use crate::facts::{cluster_identity, node};
+use crate::tools::backup::{CreateBackupOptions, backup_locations, create, safety_set};
+use kopsrun_backup::BackupSet;
+use kopsrun_backup::snapshot::history::ObjectKey;
+use kopsrun_journal::EventSink;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An object that was deleted within a snapshot's history.
+#[derive(Debug, Serialize)]
+pub struct RecentDeletion {
+    #[serde(flatten)]
+    pub key: ObjectKey,
+    /// The last revision before its deletion began.
+    pub revision: i64,
+    /// An object of that name exists again, perhaps with other content.
+    pub exists: bool,
+    /// How many objects went with a namespace or a definition, without those that have an owner.
+    pub contents: Option<usize>,
+}
+
+/// With the files of the etcd and control-plane hosts, which have the keys of the Secrets.
+pub async fn save_history(
+    site: &ClusterSite,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let hosts = BTreeSet::from_iter(
+        [groups::list_group(site)?, groups::control_plane_hosts(site)].concat(),
+    );
+    let options = CreateBackupOptions {
+        hosts: Vec::from_iter(hosts),
+        more: Vec::new(),
+        seal: safety_set::choose_encryption(site, sink)?,
+    };
+    let set = Box::pin(create(site, &options, sink)).await?;
+    sink.inform(
+        None,
+        format!(
+            "the last minutes of etcd's history are saved in the backup set {}",
+            set.manifest.set
+        ),
+    );
+    Ok(set)
+}
+
+/// The newest first.
+pub async fn list_deletions(
+    site: &ClusterSite,
+    set: &BackupSet,
+) -> Result<Vec<RecentDeletion>, StepFailure> {
+    let snapshot = OpenSnapshot::read(site, set).await?;
+    let selector = snapshot.key_selector();
+    let deleted = selector.list_deleted();
+    let mut counts = BTreeMap::<ObjectKey, usize>::new();
+    for (key, revision) in &deleted {
+        let container =
+            list_containers(key).find(|container| deleted.get(container) == Some(revision));
+        *counts
+            .entry(container.unwrap_or_else(|| key.clone()))
+            .or_default() += 1;
+    }
+    let describe = |(key, count): (ObjectKey, usize)| RecentDeletion {
+        revision: deleted[&key],
+        exists: selector.find_lifetime(&key, selector.end).is_some(),
+        contents: [NAMESPACES, DEFINITIONS]
+            .contains(&key.resource.as_str())
+            .then(|| count - 1),
+        key,
+    };
+    let mut all = Vec::from_iter(counts.into_iter().map(describe));
+    all.sort_by_key(|one| Reverse(one.revision));
+    Ok(all)
+}
+
+/// `newest`, if its history has the deletions. Otherwise the newest earlier set that has the objects, also from a store.
+///
+/// # Errors
+/// An object exists and wasn't deleted lately, or no set has it.
+pub async fn choose_set(
+    site: &ClusterSite,
+    newest: BackupSet,
+    selection: &mut ObjectSelection,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
+    let resources = list_resources(&node::open(site).await?).await?;
+    let find_keys = |selector: &HistorySelector<'_>, typed: &str| {
+        Vec::from_iter(
+            selector
+                .find_keys((typed, selection.namespace.as_deref()), &resources, true)
+                .into_iter()
+                .cloned(),
+        )
+    };
+    let now = OpenSnapshot::read(site, &newest).await?;
+    let selector = now.key_selector();
+    let is_in_history = |typed: &&String| {
+        find_keys(&selector, typed)
+            .iter()
+            .any(|key| selector.find_deletion(key).is_some())
+    };
+    let (recent, older): (Vec<_>, Vec<_>) = selection.names.iter().partition(is_in_history);
+    let Some(first) = older.first() else {
+        return Ok(newest);
+    };
+    if let Some(key) = older
+        .iter()
+        .flat_map(|typed| {
+            selector.find_keys((typed, selection.namespace.as_deref()), &resources, false)
+        })
+        .next()
+    {
+        let contents = (key.resource == NAMESPACES).then(|| {
+            format!(
+                "to restore what was deleted in it: kopsrun restore objects --deleted --all -n {}",
+                key.name
+            )
+        });
+        let failure = StepFailure {
+            message: format!("{key} exists, and was not deleted in the last minutes"),
+            hints: Vec::from_iter(contents),
+        };
+        return Err(failure.hint("if it was created again since, or a restore was interrupted, name an earlier set before the objects; to list them: kopsrun backup list"));
+    }
+    if let Some(other) = recent.first() {
+        return Err(selector
+            .describe_missing(&format!("etcd's history has {other}, but not"), first)
+            .hint("restore them with two commands, so that each comes from the newest data"));
+    }
+    let (places, is_ours) = (
+        site.places(),
+        cluster_identity::sets_of_this_cluster(site).await?,
+    );
+    let names = backup_locations::list_names(
+        &places,
+        &|set| set.manifest.snapshot.is_some() && is_ours(set),
+        sink,
+    )
+    .await?;
+    for name in names.iter().filter(|name| **name != newest.manifest.set) {
+        sink.inform(
+            None,
+            format!("etcd's history has no {first}: looking in {name}"),
+        );
+        let search = async {
+            let set = backup_locations::require_set(&places, name, sink).await?;
+            let earlier = OpenSnapshot::read(site, &set).await?;
+            let then = earlier.key_selector();
+            let keys = Vec::from_iter(older.iter().map(|typed| find_keys(&then, typed)));
+            let is_deleted = keys
+                .iter()
+                .flatten()
+                .any(|key| then.find_lifetime(key, then.end).is_none());
+            Ok::<_, StepFailure>(
+                keys.iter()
+                    .all(|found| !found.is_empty())
+                    .then_some((set, is_deleted)),
+            )
+        };
+        match search.await {
+            Ok(Some((set, is_deleted))) => {
+                // If it exists at the end of that set, a deletion in its history is an older one.
+                selection.is_deleted = is_deleted;
+                return Ok(set);
+            }
+            Ok(None) => {}
+            Err(why) => sink.warn(None, format!("{name} is left out: {why}")),
+        }
+    }
+    Err(selector
+        .describe_missing("neither etcd's history nor a backup set has", first)
+        .hint("list what was deleted lately: kopsrun restore objects --deleted"))
+}

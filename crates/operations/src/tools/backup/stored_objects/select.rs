@@ -1,0 +1,332 @@
+//! Which keys of a snapshot are meant, and at which revision each is read. Pure.
+
+use crate::engine::StepFailure;
+use crate::facts::api_resources::ServedResource;
+use crate::wording::list_some;
+use kopsrun_backup::snapshot::history::{ObjectHistory, ObjectKey, ObjectLifetime};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) const NAMESPACES: &str = "namespaces";
+pub(crate) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
+pub(crate) const VOLUMES: &str = "persistentvolumes";
+pub(crate) const CLAIMS: &str = "persistentvolumeclaims";
+
+/// They only describe what runs, and whoever wrote them writes them again.
+const TRANSIENT: [&str; 13] = [
+    "events",
+    "leases",
+    "masterleases",
+    "peerserverleases",
+    "ranges",
+    "ipaddresses",
+    "nodes",
+    "csinodes",
+    "csistoragecapacities",
+    "volumeattachments",
+    "certificatesigningrequests",
+    "leasecandidates",
+    "podcertificaterequests",
+];
+/// Where they have an owner, that makes them again.
+const GENERATED: [&str; 4] = [
+    "pods",
+    "replicasets",
+    "controllerrevisions",
+    "endpointslices",
+];
+
+/// The objects that the person asked for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ObjectSelection {
+    /// Each is `TYPE/NAME`. None: all objects.
+    pub names: Vec<String>,
+    /// None: `default` for `names`, and the whole cluster without them.
+    pub namespace: Option<String>,
+    /// As they were before their last deletion, and not at the end of the snapshot.
+    pub is_deleted: bool,
+    /// Without the contents of a namespace, the children of an owner, and what they need.
+    pub is_exact: bool,
+}
+
+pub(super) type KeyRevisions = BTreeMap<ObjectKey, i64>;
+
+/// A snapshot's history, and its last revision.
+pub(super) struct HistorySelector<'a> {
+    pub(super) history: &'a ObjectHistory,
+    pub(super) end: i64,
+}
+
+/// Whether a restore leaves it out, as far as its key tells.
+pub(super) fn is_recreated(key: &ObjectKey, lifetime: &ObjectLifetime) -> bool {
+    let resource = key.resource.as_str();
+    TRANSIENT.contains(&resource)
+        || GENERATED.contains(&resource) && lifetime.has_owner == Some(true)
+        || resource == "configmaps" && key.name == "kube-root-ca.crt"
+// Each join makes one and revokes it.
+|| resource == "secrets" && key.namespace.as_deref() == Some("kube-system") && key.name.starts_with("bootstrap-token-")
+}
+
+/// Its namespace and its CustomResourceDefinition, if it has them.
+pub(super) fn list_containers(key: &ObjectKey) -> impl Iterator<Item = ObjectKey> + use<> {
+    let namespace = key
+        .namespace
+        .as_deref()
+        .map(|name| ObjectKey::new(None, NAMESPACES, name));
+    namespace.into_iter().chain(
+        key.resource
+            .contains('.')
+            .then(|| ObjectKey::new(None, DEFINITIONS, &key.resource)),
+    )
+}
+
+impl HistorySelector<'_> {
+    /// The keys that `TYPE/NAME` may mean. `is_open`: an unknown type may be any custom resource, whose definition is deleted.
+    pub(super) fn find_keys(
+        &self,
+        (typed, namespace): (&str, Option<&str>),
+        resources: &[ServedResource],
+        is_open: bool,
+    ) -> Vec<&ObjectKey> {
+        let (kind, name) = typed.split_once('/').unwrap_or_default();
+        let meant = Vec::from_iter(resources.iter().filter(|one| one.is_called(kind)));
+        let fits = |key: &&ObjectKey| {
+            key.name == name
+                && key
+                    .namespace
+                    .as_deref()
+                    .is_none_or(|own| own == namespace.unwrap_or("default"))
+                && (key.resource == kind
+                    || meant.iter().any(|one| one.is_stored_as(&key.resource))
+                    || is_open && meant.is_empty() && key.resource.contains('.'))
+        };
+        let mut keys = Vec::from_iter(self.history.keys().filter(fits));
+        // As with kubectl, a built-in resource has its name before a custom one.
+        if keys.iter().any(|key| !key.resource.contains('.')) {
+            keys.retain(|key| !key.resource.contains('.'));
+        }
+        keys
+    }
+
+    pub(super) fn find_lifetime(&self, key: &ObjectKey, revision: i64) -> Option<&ObjectLifetime> {
+        self.history
+            .get(key)?
+            .iter()
+            .find(|one| one.includes_revision(revision))
+    }
+
+    /// The revision before its last deletion began. If it went with its namespace or its definition, the revision before theirs did:
+    /// operators change things, and make them anew, while they are taken apart.
+    pub(super) fn find_deletion(&self, key: &ObjectKey) -> Option<i64> {
+        let last = |key: &ObjectKey| {
+            self.history
+                .get(key)?
+                .iter()
+                .rev()
+                .find_map(|one| Some(one.deleted? - 1))
+        };
+        let own = last(key)?;
+        let with_container = list_containers(key).filter_map(|container| {
+            let moment = last(&container)?;
+            (self.find_lifetime(&container, own).is_none()
+                && self.find_lifetime(key, moment).is_some())
+            .then_some(moment)
+        });
+        with_container.chain([own]).min()
+    }
+
+    /// The last revision up to `latest` at which it existed.
+    pub(super) fn find_last_revision(&self, key: &ObjectKey, latest: i64) -> Option<i64> {
+        let lifetime = self
+            .history
+            .get(key)?
+            .iter()
+            .rfind(|one| one.created <= latest)?;
+        Some(lifetime.deleted.map_or(latest, |end| latest.min(end - 1)))
+    }
+
+    fn choose_revision(&self, key: &ObjectKey, is_deleted: bool) -> Option<i64> {
+        if is_deleted {
+            self.find_deletion(key)
+        } else {
+            self.find_lifetime(key, self.end).map(|_| self.end)
+        }
+    }
+
+    /// # Errors
+    /// The snapshot lacks a named object, or its name has several meanings.
+    pub(super) fn select_roots(
+        &self,
+        selection: &ObjectSelection,
+        resources: &[ServedResource],
+    ) -> Result<KeyRevisions, StepFailure> {
+        if selection.names.is_empty() {
+            let keys = self.history.keys().filter(|key| {
+                selection.namespace.is_none() || key.namespace == selection.namespace
+            });
+            return Ok(keys
+                .filter_map(|key| {
+                    Some((
+                        key.clone(),
+                        self.choose_revision(key, selection.is_deleted)?,
+                    ))
+                })
+                .collect());
+        }
+        let select = |typed: &String| match self.find_keys(
+            (typed, selection.namespace.as_deref()),
+            resources,
+            false,
+        )[..]
+        {
+            [key] => {
+                // A set from before the deletion has the object at its end.
+                let revision = self
+                    .choose_revision(key, selection.is_deleted)
+                    .or_else(|| self.choose_revision(key, false));
+                let too_late = || {
+                    StepFailure::new(format!(
+                        "{key} was deleted shortly before this backup set was taken"
+                    ))
+                    .hint("to restore it as it was before that, add: --deleted")
+                };
+                Ok((key.clone(), revision.ok_or_else(too_late)?))
+            }
+            [] => Err(self.describe_missing("the backup set has no", typed)),
+            ref keys => Err(StepFailure::new(format!(
+                "{typed} has several meanings: {}",
+                list_some(keys.iter().map(ToString::to_string))
+            ))),
+        };
+        selection.names.iter().map(select).collect()
+    }
+
+    pub(super) fn describe_missing(&self, opening: &str, typed: &str) -> StepFailure {
+        let namesakes = self.history.keys().filter(|key| {
+            typed
+                .split_once('/')
+                .is_some_and(|(_, name)| key.name == name)
+        });
+        namesakes.take(5).fold(
+            StepFailure::new(format!("{opening} {typed}")),
+            |failure, key| failure.hint(format!("did you mean: {key}")),
+        )
+    }
+
+    /// What was in these namespaces, and of these definitions.
+    pub(super) fn select_contents(&self, roots: &KeyRevisions) -> KeyRevisions {
+        let select = |key: &ObjectKey| {
+            let moments =
+                list_containers(key).filter_map(|container| roots.get(&container).copied());
+            Some((
+                key.clone(),
+                moments
+                    .filter(|at| self.find_lifetime(key, *at).is_some())
+                    .min()?,
+            ))
+        };
+        self.history.keys().filter_map(select).collect()
+    }
+
+    /// The objects that one of `owners` may own. Only the API server can tell, because some are encrypted.
+    pub(super) fn select_possible_children(&self, owners: &KeyRevisions) -> KeyRevisions {
+        let owning = owners
+            .iter()
+            .filter(|(key, _)| key.resource != NAMESPACES && key.resource != DEFINITIONS);
+        let places = BTreeSet::from_iter(owning.map(|(key, at)| (*at, &key.namespace)));
+        let select = |key: &ObjectKey| {
+            let near = places
+                .iter()
+                .filter(|(_, namespace)| namespace.is_none() || **namespace == key.namespace);
+            let may_be_owned = |at: &i64| {
+                self.find_lifetime(key, *at)
+                    .is_some_and(|one| one.has_owner != Some(false) && !is_recreated(key, one))
+            };
+            Some((key.clone(), near.map(|(at, _)| *at).find(may_be_owned)?))
+        };
+        self.history
+            .keys()
+            .filter(|key| !owners.contains_key(key))
+            .filter_map(select)
+            .collect()
+    }
+
+    /// What somebody has deleted, with the revision before that; not what controllers make and remove all the time.
+    pub(super) fn list_deleted(&self) -> KeyRevisions {
+        let select = |key: &ObjectKey| {
+            let revision = self.find_deletion(key)?;
+            let lifetime = self.find_lifetime(key, revision)?;
+            let is_routine = is_recreated(key, lifetime)
+                || lifetime.has_owner == Some(true)
+                || key.resource == "endpoints";
+            (!is_routine).then(|| (key.clone(), revision))
+        };
+        self.history.keys().filter_map(select).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each is a key, and the revisions of its creation and deletion; 0: it exists.
+    fn select_in(lifetimes: &[(&str, i64, i64)], names: &[&str]) -> String {
+        let mut history = ObjectHistory::new();
+        for &(key, created, deleted) in lifetimes {
+            let key = ObjectKey::parse(format!("/registry/{key}").as_bytes()).expect("a key");
+            history.entry(key).or_default().push(ObjectLifetime {
+                created,
+                deleted: Some(deleted).filter(|at| *at > 0),
+                has_owner: None,
+            });
+        }
+        let selector = HistorySelector {
+            history: &history,
+            end: 99,
+        };
+        let selection = ObjectSelection {
+            names: names.iter().map(ToString::to_string).collect(),
+            is_deleted: true,
+            ..ObjectSelection::default()
+        };
+        let mut all = selector.select_roots(&selection, &[]).expect("found");
+        all.extend(selector.select_contents(&all));
+        list_some(all.iter().map(|(key, at)| format!("{}@{at}", key.name)))
+    }
+
+    const SHOP: [(&str, i64, i64); 5] = [
+        ("namespaces/shop", 1, 20),
+        ("secrets/shop/revoked", 2, 10),
+        ("secrets/shop/db", 3, 21),
+        ("secrets/shop/db", 22, 23),
+        ("secrets/other/x", 4, 0),
+    ];
+
+    #[test]
+    fn namespace_comes_back_as_it_was_when_its_deletion_began() {
+        assert_eq!(select_in(&SHOP, &["namespaces/shop"]), "shop@19, db@19");
+        assert_eq!(select_in(&SHOP, &[]), "shop@19, db@19, revoked@9");
+    }
+
+    #[test]
+    fn half_finished_restore_changes_nothing_of_the_choice() {
+        let later = [
+            &SHOP[..],
+            &[("namespaces/shop", 30, 0), ("secrets/shop/db", 31, 0)],
+        ]
+        .concat();
+        assert_eq!(select_in(&later, &["namespaces/shop"]), "shop@19, db@19");
+    }
+
+    #[test]
+    fn second_deletion_of_an_object_counts() {
+        let lifetimes = [
+            ("namespaces/default", 1, 20),
+            ("secrets/default/db", 3, 21),
+            ("namespaces/default", 30, 0),
+            ("secrets/default/db", 31, 40),
+        ];
+        assert_eq!(select_in(&lifetimes, &["secrets/db"]), "db@39");
+    }
+}

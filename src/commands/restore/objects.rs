@@ -1,0 +1,204 @@
+//! `kopsrun restore objects`.
+
+use crate::backup::BackupSet;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::shared_args::OutputFormat;
+use crate::cli::stderr_progress::StderrProgress;
+use crate::cli::{block_on, set_objects, slow_hosts};
+use crate::operations::engine::RunMode;
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::ops::restore_objects::RestoreObjectsOptions;
+use crate::operations::tools::backup::backup_locations;
+use crate::operations::tools::backup::stored_objects::{ObjectSelection, deleted};
+use crate::output::table::TextTable;
+use clap::Args;
+use serde_json::json;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun restore objects --deleted -i inventory.yml  # save etcd's history, and list deletions
+  kopsrun restore objects --deleted namespace/shop -i inventory.yml
+  kopsrun restore objects --deleted --all -i inventory.yml --plan  # after a sync that pruned too much
+  kopsrun restore objects latest deployment/web secret/tls -n shop -i inventory.yml --overwrite
+  kopsrun restore objects cluster-20261121-093000 namespace/shop -i inventory.yml --print
+
+After an accident, run --deleted AT ONCE: etcd keeps deleted objects for only
+five to ten minutes. Later, the newest backup set that has them is used.
+
+A namespace comes with its contents, a CRD with its objects, an owner with its
+children, and a claim with its retained volume. The data in volumes is not in a
+backup set: if a volume was deleted, the exit code is 2.";
+
+/// Restore a namespace or single objects into the live cluster
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct RestoreObjectsArgs {
+    /// Backup set or `latest` (optional with --deleted), then objects as kubectl names them
+    #[arg(value_name = "SET | TYPE/NAME", required_unless_present = "deleted")]
+    words: Vec<String>,
+    /// Namespace of the named objects, or the only one for --all
+    #[arg(short, long)]
+    namespace: Option<String>,
+    /// Restore from the moment before the deletion
+    ///
+    /// Without a backup set, a new one is taken first, also with --plan. Without objects, the recent deletions are listed.
+    #[arg(long)]
+    deleted: bool,
+    /// Restore all missing objects (with --deleted: all recently deleted ones)
+    #[arg(long)]
+    all: bool,
+    /// Leave out this object, or all of this type (can be repeated)
+    #[arg(long, value_name = "TYPE[/NAME]")]
+    skip: Vec<String>,
+    /// Replace objects that exist with other content
+    #[arg(long)]
+    overwrite: bool,
+    /// Give a new, empty volume to each claim whose volume is lost
+    #[arg(long = "empty-volumes")]
+    empty_volumes: bool,
+    /// Print the objects for kubectl apply, with Secrets, and change nothing
+    #[arg(long, conflicts_with_all = ["plan", "yes", "overwrite", "empty_volumes", "skip"])]
+    print: bool,
+    /// Show the plan without changing anything
+    #[arg(long)]
+    plan: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+    /// Directory with etcd, etcdutl and kube-apiserver to read the set
+    ///
+    /// By default the binaries come from PATH, or else from a node.
+    #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
+    programs: Option<PathBuf>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+impl RestoreObjectsArgs {
+    /// The backup set, and the objects.
+    fn split_words(&self) -> Result<(Option<&String>, &[String]), CliFailure> {
+        let set = self.words.first().filter(|first| !first.contains('/'));
+        let names = &self.words[usize::from(set.is_some())..];
+        let is_object = |word: &&String| matches!(word.split('/').collect::<Vec<_>>()[..], [kind, name] if !kind.is_empty() && !name.is_empty());
+        let only_lists = self.deleted
+            && !(self.print || self.yes || self.overwrite || self.empty_volumes)
+            && self.skip.is_empty();
+        let (message, hint) = match names.iter().find(|word| !is_object(word)) {
+            Some(word) => (
+                format!("'{word}' is not TYPE/NAME"),
+                "write objects like this: namespace/shop, or: deployment/web -n shop",
+            ),
+            None if set.is_none() && !self.deleted => (
+                "no backup set is named".to_owned(),
+                "put a set or `latest` before the objects, or add: --deleted",
+            ),
+            None if self.all && !names.is_empty() => (
+                "--all can't be used with named objects".to_owned(),
+                "for all objects of one namespace: --all -n NAMESPACE",
+            ),
+            None if !self.all && names.is_empty() && !only_lists => (
+                "no object is named".to_owned(),
+                "name one, such as namespace/shop, or add: --all",
+            ),
+            None => return Ok((set, names)),
+        };
+        Err(CliFailure::new(ExitKind::Input, message).hint(hint))
+    }
+}
+
+pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let (typed, names) = args.split_words()?;
+    let site = args.operation.site(context)?;
+    let name = typed
+        .map(|typed| args.operation.resolve_set(typed, context))
+        .transpose()?;
+    let mut selection = ObjectSelection {
+        names: names.to_vec(),
+        namespace: args.namespace.clone(),
+        is_deleted: args.deleted,
+        is_exact: false,
+    };
+    let find = async {
+        if let Some(name) = &name {
+            return backup_locations::require_set(&site.places(), name, &StderrProgress).await;
+        }
+        let newest = deleted::save_history(&site, &StderrProgress).await?;
+        if names.is_empty() {
+            Ok(newest)
+        } else {
+            deleted::choose_set(&site, newest, &mut selection, &StderrProgress).await
+        }
+    };
+    let set = block_on(context, async {
+        Ok(slow_hosts::with_notice(&site, context, Box::pin(find)).await??)
+    })?;
+    if names.is_empty() && !args.all {
+        return list_deletions(&site, &set, args.namespace.as_ref(), context);
+    }
+    let programs = set_objects::locate_programs(args.programs.as_deref(), context);
+    if args.print {
+        return set_objects::print_manifests((&site, &set), &selection, &programs, context);
+    }
+    let options = RestoreObjectsOptions {
+        set: set.manifest.set,
+        selection,
+        skip: args.skip.clone(),
+        overwrite: args.overwrite,
+        empty_volumes: args.empty_volumes,
+        programs: programs.configured,
+        path: programs.path,
+    };
+    args.operation.execute(
+        options,
+        RunMode {
+            plan_only: args.plan,
+            yes: args.yes,
+        },
+        &site,
+        context,
+    )
+}
+
+fn list_deletions(
+    site: &ClusterSite,
+    set: &BackupSet,
+    namespace: Option<&String>,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let mut all = block_on(context, async {
+        Ok(deleted::list_deletions(site, set).await?)
+    })?;
+    all.retain(|one| {
+        namespace.is_none_or(|name| {
+            one.key.namespace.as_ref() == Some(name)
+                || one.contents.is_some() && one.key.name == *name
+        })
+    });
+    let name = &set.manifest.set;
+    if context.format == OutputFormat::Json {
+        context.print_json(&json!({ "set": name, "deleted": all }))?;
+    } else if all.is_empty() {
+        context.print("etcd's history has no deleted object, apart from those with an owner\nto search the backup sets, name it: kopsrun restore objects --deleted TYPE/NAME\n")?;
+    } else {
+        let mut table = TextTable::new(["DELETED (NEWEST FIRST)", "OBJECTS IN IT", "NOW"]);
+        for one in &all {
+            table.row([
+                one.key.to_string().escape_debug().to_string(),
+                one.contents
+                    .map_or_else(String::new, |count| count.to_string()),
+                if one.exists {
+                    "created again"
+                } else {
+                    "missing"
+                }
+                .to_owned(),
+            ]);
+        }
+        let place = namespace.map_or_else(String::new, |name| format!(" -n {name}"));
+        context.print(&format!("{}objects with an owner are not listed\nto restore one: kopsrun restore objects {name} --deleted TYPE/NAME{place}\nto restore all: kopsrun restore objects {name} --deleted --all{place}\n", table.text()))?;
+    }
+    Ok(0)
+}
