@@ -118,6 +118,7 @@ impl Operation for RestoreEtcdOptions {
             control_plane_hosts,
             intent: plan.intent,
             running: plan.running,
+            is_rollback: self.overrides.rollback,
             left: plan.left,
             known: observed.known,
             programs: drill::DrillPrograms {
@@ -280,6 +281,7 @@ mod tests {
             directory: site.backups.clone(),
         };
         let context = restore_context::RestoreContext {
+            is_rollback: false,
             cx: cluster.cx.clone(),
             // Any file will do: a plan doesn't read it.
             snapshot: set.open("meta.json", &site.backup_keys).expect("a file"),

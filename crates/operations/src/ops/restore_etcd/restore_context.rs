@@ -34,6 +34,7 @@ pub(super) struct RestoreContext {
     pub(super) intent: RestoreIntent,
     /// The new cluster served already when this run began.
     pub(super) running: bool,
+    pub(super) is_rollback: bool,
     /// Hosts whose members then weren't those that were restored.
     pub(super) left: Vec<String>,
     pub(super) known: Option<KnownCluster>,

@@ -15,11 +15,17 @@ use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSignal};
 use kopsrun_journal::MessageLevel;
 use std::collections::BTreeSet;
 
-pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "restart kubelet and kube-proxy, whose caches are from before the restore; pods keep running";
+pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
+    let programs = if restore.is_rollback {
+        "kubelet"
+    } else {
+        "kubelet and kube-proxy"
+    };
     StepDefinition::once("kubelets", run)
-        .title("Restart kubelet and kube-proxy on all nodes")
-        .sentence(sentence)
+        .title(format!("Restart {programs} on all nodes"))
+        .sentence(format!(
+            "restart {programs}, whose caches are from before the restore; pods keep running"
+        ))
 }
 
 /// They watch from a revision of the cluster that is gone. Nothing else tells them that: all nodes would be ready, and new pods
@@ -38,7 +44,13 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
         let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
             return Ok(false);
         };
-        let proxy = restart_proxy(&restore.cx, &remote, &machine).await;
+        // An API server that stops beside a healthy etcd takes its endpoint away, and kube-proxy empties that nftables chain.
+        // A new kube-proxy 1.34 doesn't fill a chain that exists, so no pod would reach the API any more.
+        let proxy = if restore.is_rollback {
+            Ok(())
+        } else {
+            restart_proxy(&restore.cx, &remote, &machine).await
+        };
         remote.control_unit("restart", &kubelet.name).await?;
         proxy.map(|()| true)
     });

@@ -38,7 +38,7 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         revision::step(),
         verify::step(),
         control_plane::step(),
-        kubelets::step(),
+        kubelets::step(restore),
         authorities::step(),
         backup::step(),
     ];
