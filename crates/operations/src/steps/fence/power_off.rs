@@ -4,6 +4,7 @@ use super::{HostFence, PAUSE, switch_power};
 use crate::engine::StepFailure;
 use crate::facts::settings::to_text;
 use jiff::Timestamp;
+use kopsrun_cluster::kube::is_ready;
 use kopsrun_power::PowerState;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +18,19 @@ type LeaseRenewals = BTreeMap<String, Timestamp>;
 
 pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
     let (power, host, device) = (&fence.power, &fence.power.host, fence.power.device_name());
+    // A replacement gets here minutes after its plan.
+    if let Some(node) = fence.node.as_ref().filter(|_| !fence.is_ready)
+        && node
+            .kube
+            .node(&node.name)
+            .await?
+            .as_ref()
+            .is_some_and(is_ready)
+    {
+        return Err(StepFailure::new(format!(
+            "{host} has become Ready since the plan, so it is not powered off"
+        )));
+    }
     Box::pin(fence.check_quorum()).await?;
     let is_identified = power.compare_uuid().await?;
     let may_hit_other = !is_identified && power.read_state().await? != PowerState::Stopped;
