@@ -5,7 +5,7 @@ use crate::machines::{FinishedCommand, TestLab};
 use aho_corasick::AhoCorasick;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::process::{CommandExt, ExitStatusExt};

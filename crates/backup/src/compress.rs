@@ -1,6 +1,7 @@
 //! Compresses a set's files with zstd, optionally encrypts them with age, and reverses both. All of it is streamed.
 use super::encryption::{decrypting_reader, encryptor};
-use age::{Recipient, x25519};
+use crate::PublicKey;
+use age::Recipient;
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -58,7 +59,7 @@ impl<W: Write> Write for HashingWriter<W> {
 pub(super) fn pack(
     plain: impl Read,
     into: File,
-    recipients: &[x25519::Recipient],
+    recipients: &[PublicKey],
 ) -> io::Result<StreamDigest> {
     let into = HashingWriter::new(into);
     let into = match recipients {
@@ -126,7 +127,7 @@ mod tests {
             .flat_map(|n| (n / 7).to_le_bytes())
             .collect();
         std::fs::write(&plain, &content).expect("written");
-        let (key, other) = (x25519::Identity::generate(), x25519::Identity::generate());
+        let (key, other) = (crate::encryption::generate_identity(), crate::encryption::generate_identity());
         for recipients in [vec![], vec![key.to_public(), other.to_public()]] {
             let path = dir.path().join("packed");
             let mut from = File::open(&plain).expect("there");
@@ -141,7 +142,7 @@ mod tests {
             assert!(back == content);
             assert_eq!(seen.sha256, hex::encode(Sha256::digest(&content)));
             if keys.is_some() {
-                let stranger = [x25519::Identity::generate()];
+                let stranger = [crate::encryption::generate_identity()];
                 let error = unpack(&path, Some(&stranger), io::sink()).expect_err("locked");
                 assert_eq!(error.to_string(), "wrong decryption key");
             }

@@ -20,18 +20,24 @@ pub const KEY_FILE: &str = "key.age";
 const MOST_WORK: u8 = 22;
 
 /// A public key of age.
-pub use age::x25519::Recipient as PublicKey;
+#[expect(deprecated, reason = "the age of today's distributions must open a set, and has no post-quantum keys")]
+pub type PublicKey = x25519::Recipient;
+
+#[expect(deprecated, reason = "see PublicKey")]
+pub(crate) fn generate_identity() -> x25519::Identity {
+    x25519::Identity::generate()
+}
 
 /// How a new set is encrypted.
 #[derive(Debug, Clone)]
 pub enum SetEncryption {
     Open,
     /// Encrypts for these public keys (`age1…`).
-    Recipients(Vec<x25519::Recipient>),
+    Recipients(Vec<PublicKey>),
     /// Encrypts for secret keys that the controller has, so that the set can be read back, and for further public keys.
     Identities {
         keys: DecryptionKeys,
-        others: Vec<x25519::Recipient>,
+        others: Vec<PublicKey>,
     },
     Passphrase(Secret<String>),
 }
@@ -59,7 +65,7 @@ impl std::fmt::Debug for DecryptionKeys {
 ///
 /// # Errors
 /// A line is not an age public key. The message has its number.
-pub fn recipients(text: &str) -> Result<Vec<x25519::Recipient>, String> {
+pub fn recipients(text: &str) -> Result<Vec<PublicKey>, String> {
     lines(text)
         .map(|(number, line)| {
             line.parse().map_err(|_| {
@@ -133,11 +139,11 @@ impl SetEncryption {
     }
 
     /// Returns the recipients for a new set in `dir`, or none if it stays unencrypted. With a passphrase, it writes the set's key file.
-    pub(super) fn begin(&self, dir: &Path) -> Result<Vec<x25519::Recipient>, BackupError> {
+    pub(super) fn begin(&self, dir: &Path) -> Result<Vec<PublicKey>, BackupError> {
         match self {
             Self::Open | Self::Recipients(_) | Self::Identities { .. } => Ok(self.public_keys()),
             Self::Passphrase(passphrase) => {
-                let key = x25519::Identity::generate();
+                let key = generate_identity();
                 let path = dir.join(KEY_FILE);
                 let lock = scrypt::Recipient::new(SecretString::from(passphrase.expose().clone()));
                 let file = super::backup_set::private_file(&path)?;

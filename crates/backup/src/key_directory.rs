@@ -115,7 +115,7 @@ impl KeyDirectory {
     /// # Errors
     /// The signing key or the identity file can't be written or read.
     pub fn create_identity(&self) -> Result<Vec<Identity>, BackupError> {
-        let identity = Identity::generate();
+        let identity = encryption::generate_identity();
         let text = Secret::new(format!(
             "# Opens kopsrun's backup sets. Keep a copy outside the controller and the cluster.\n# public key: {}\n{SIGNED_BY}{}\n{}\n",
             identity.to_public(),

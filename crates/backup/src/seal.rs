@@ -6,7 +6,7 @@ use super::encryption::{DecryptionKeys, KEY_FILE, SetEncryption};
 use super::error::BackupError;
 use super::manifest::{SetManifest, SetRecipients, StoredFile};
 use super::set_directory::SetDirectory;
-use age::x25519;
+use crate::PublicKey;
 use kopsrun_safe_types::foreign::{FileName, JoinName};
 use std::fs::{self, File};
 use std::io::Read;
@@ -18,7 +18,7 @@ pub(crate) struct SetPacker {
     directory: SetDirectory,
     seal: SetEncryption,
     /// Known from the first file on: for a passphrase, the set gets a key of its own then.
-    recipients: Option<Vec<x25519::Recipient>>,
+    recipients: Option<Vec<PublicKey>>,
     stored: Vec<StoredFile>,
 }
 

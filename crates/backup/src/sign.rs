@@ -6,7 +6,7 @@
 use super::error::BackupError;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_safe_types::secret::Secret;
-use rand::Rng;
+use rand::RngExt;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
 use russh::keys::{PrivateKey, PublicKey};

@@ -107,7 +107,7 @@ pub fn shorten_line(line: &str) -> String {
 
 /// `20261120-224000-x7k2`: sorts by time, short enough to type.
 fn new_id(now: Timestamp) -> String {
-    use rand::Rng;
+    use rand::RngExt;
     // Without letters and digits that look alike.
     const LETTERS: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
     let mut rng = rand::rng();

@@ -3,7 +3,7 @@
 use super::*;
 use crate::schedule::MissedRunPolicy;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

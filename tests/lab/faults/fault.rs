@@ -1,7 +1,7 @@
 //! What can happen while kopsrun works: to itself, to the network, to any of the machines.
 
 use crate::machines::TestLab;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;

@@ -4,7 +4,7 @@ use super::fault::{LabFault, SmallDisk, TimedFault};
 use super::{finished, nothing_is_left_on, rounds, until};
 use crate::disasters::newest_set;
 use crate::machines::TestLab;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 const MEMBERS: [&str; 3] = ["node1", "node2", "node3"];

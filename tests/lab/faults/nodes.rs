@@ -4,7 +4,7 @@ use super::fault::{LabFault, TimedFault};
 use super::{finished, nothing_is_left_on, rounds, until};
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, ObjectWriter, PLANES};
-use rand::Rng;
+use rand::RngExt;
 
 const HEALING: &str = "
 heal:

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Secret as Object;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kopsrun_safe_types::secret::Secret;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::time::{Duration, Instant};

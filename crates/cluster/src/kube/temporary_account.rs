@@ -8,7 +8,7 @@ use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleRef, Subject};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kopsrun_safe_types::secret::Secret;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
-use rand::Rng;
+use rand::RngExt;
 
 const NAMESPACE: &str = "kube-system";
 /// The label on all objects of temporary accounts.

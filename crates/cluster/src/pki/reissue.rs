@@ -9,7 +9,7 @@ use der::asn1::{AnyRef, BitStringRef, ContextSpecific, Ia5String, OctetStringRef
 use der::oid::db::{rfc5280, rfc5912};
 use der::{DateTime, Encode, ErrorKind, Tag, TagMode, TagNumber};
 use jiff::Timestamp;
-use rand::RngCore;
+use rand::Rng;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::status::{LeaderStatus, LeaderStatusSender};
 use futures::future::BoxFuture;
 use kopsrun_cluster::kube::{KubeError, Lease, WriteResult};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::pin::pin;

@@ -8,7 +8,7 @@ use crate::settings::{RemedyKind, StepKind};
 use futures::future::{BoxFuture, ready};
 use kopsrun_cluster::kube::{KubeError, Lease, WriteResult};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};

@@ -4,7 +4,7 @@ use super::testing::scope;
 use super::{Templar, TemplateSettings, VariableScope, filters};
 use crate::value::{DynamicObject, Value, read};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

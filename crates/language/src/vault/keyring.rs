@@ -5,7 +5,7 @@ use super::cipher::{self, SALT};
 use super::envelope::{VaultEnvelope, is_encrypted};
 use crate::source_location::{Diagnostic, SourceLocation};
 use kopsrun_safe_types::secret::Secret;
-use rand::TryRngCore;
+use rand::TryRng;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -116,7 +116,7 @@ impl VaultSecret {
     /// Encrypts under this secret, with a fresh salt. The id is written into the vault when one is given.
     pub fn seal(&self, plain: &[u8], id: Option<&str>) -> Result<VaultEnvelope, VaultError> {
         let mut salt = vec![0; SALT];
-        rand::rngs::OsRng
+        rand::rngs::SysRng
             .try_fill_bytes(&mut salt)
             .map_err(|_| VaultError::Damaged("the system's random number generator failed"))?;
         self.seal_with(plain, id, salt)

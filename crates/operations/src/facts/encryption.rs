@@ -16,7 +16,7 @@ use kopsrun_cluster::machine::layout::ENCRYPTION_DIR;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
 use kopsrun_safe_types::secret::Secret;
-use rand::RngCore;
+use rand::Rng;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;

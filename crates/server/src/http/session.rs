@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_healing::notify::tokens_match;
-use rand::Rng;
+use rand::RngExt;
 use sha2::Sha256;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

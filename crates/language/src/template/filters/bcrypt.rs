@@ -4,7 +4,7 @@
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
 use blowfish::Blowfish;
-use rand::Rng;
+use rand::RngExt;
 
 /// The digits of bcrypt's base64.
 const DIGITS: &[u8; 64] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";

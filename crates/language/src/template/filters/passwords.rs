@@ -10,7 +10,7 @@ use crate::value::Value;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use md5::Md5;
-use rand::Rng;
+use rand::RngExt;
 use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
 

@@ -7,7 +7,7 @@ use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::{Value, ValueError};
 use num_bigint::BigInt;
 use num_traits::Signed;
-use rand::RngCore;
+use rand::Rng;
 use sha2::Digest;
 
 pub(super) const FILTERS: &[FilterEntry] = &[

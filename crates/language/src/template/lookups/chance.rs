@@ -5,7 +5,7 @@ use crate::template::eval::args::{CallArgs, int_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 use base64::Engine;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 const LOWER: &str = "abcdefghijklmnopqrstuvwxyz";

@@ -15,7 +15,7 @@ use kopsrun_journal::{
     self, EventSink, NullSink, PlannedStep, QuorumTolerance, RecordedRun, RunEnd, RunEvent, RunMeta,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
