@@ -127,7 +127,10 @@ mod tests {
             .flat_map(|n| (n / 7).to_le_bytes())
             .collect();
         std::fs::write(&plain, &content).expect("written");
-        let (key, other) = (crate::encryption::generate_identity(), crate::encryption::generate_identity());
+        let (key, other) = (
+            crate::encryption::generate_identity(),
+            crate::encryption::generate_identity(),
+        );
         for recipients in [vec![], vec![key.to_public(), other.to_public()]] {
             let path = dir.path().join("packed");
             let mut from = File::open(&plain).expect("there");

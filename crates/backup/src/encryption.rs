@@ -20,7 +20,10 @@ pub const KEY_FILE: &str = "key.age";
 const MOST_WORK: u8 = 22;
 
 /// A public key of age.
-#[expect(deprecated, reason = "the age of today's distributions must open a set, and has no post-quantum keys")]
+#[expect(
+    deprecated,
+    reason = "the age of today's distributions must open a set, and has no post-quantum keys"
+)]
 pub type PublicKey = x25519::Recipient;
 
 #[expect(deprecated, reason = "see PublicKey")]

@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 use kopsrun_backup::{BackupSet, DrillVerification};
-use kopsrun_operations::engine::cluster_site::BackupLocations;
+use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::tools::backup::backup_locations;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 use tokio::sync::Mutex;
 
 /// Stores are asked over the network, so what they said is good for a while.
@@ -23,6 +23,8 @@ pub struct BackupSummary {
     pub keys: Option<u64>,
     /// Bytes of the snapshot.
     pub size: Option<u64>,
+    /// Bytes of the whole set, as it is stored.
+    pub stored_size: u64,
     pub encrypted: bool,
     /// The proof of a drill.
     pub verified: Option<DrillVerification>,
@@ -71,6 +73,7 @@ impl BackupSummary {
             revision: snapshot.map(|s| s.summary.revision),
             keys: snapshot.map(|s| s.summary.keys),
             size: snapshot.map(|s| s.size),
+            stored_size: manifest.stored.iter().map(|file| file.size).sum(),
             encrypted: manifest.encryption().is_some(),
             verified: set.mark(),
             places: vec![place.to_owned()],
@@ -84,15 +87,19 @@ impl BackupSummary {
 }
 
 #[derive(Default)]
-pub struct BackupCache(Mutex<Option<(Instant, Arc<Vec<BackupSummary>>)>>);
+pub struct BackupCache(Mutex<Option<(SystemTime, Arc<Vec<BackupSummary>>)>>);
 
 impl BackupCache {
     /// The latest first, each once.
-    pub async fn list(&self, places: &BackupLocations) -> Result<Arc<Vec<BackupSummary>>, String> {
+    pub async fn list(&self, site: &ClusterSite) -> Result<Arc<Vec<BackupSummary>>, String> {
         let mut last = self.0.lock().await;
+        let (places, began) = (&site.places(), SystemTime::now());
+        // A set that was just taken is shown at once.
+        let changed = site.backups.metadata().and_then(|dir| dir.modified()).ok();
         if let Some((at, found)) = &*last
             && !places.stores.is_empty()
-            && at.elapsed() < FRESH
+            && at.elapsed().is_ok_and(|age| age < FRESH)
+            && changed < Some(*at)
         {
             return Ok(Arc::clone(found));
         }
@@ -120,7 +127,7 @@ impl BackupCache {
         }
         found.sort_by_key(|backup| std::cmp::Reverse(backup.taken));
         let found = Arc::new(found);
-        *last = Some((Instant::now(), Arc::clone(&found)));
+        *last = Some((began, Arc::clone(&found)));
         Ok(found)
     }
 }

@@ -36,6 +36,12 @@ pub struct ClusterSnapshot {
     pub json: Bytes,
 }
 
+impl ClusterSnapshot {
+    pub fn has_quorum(&self) -> bool {
+        (self.overview.etcd.as_ref()).is_some_and(|etcd| etcd.view.voters().has_quorum())
+    }
+}
+
 pub struct ClusterCache {
     site: ClusterSite,
     /// Where healing writes down what it does.
@@ -64,6 +70,17 @@ impl ClusterCache {
     /// Something was changed: look now.
     pub fn refresh(&self) {
         self.again.notify_one();
+    }
+
+    /// Looks again if the latest look began before `change`, and returns whether it did.
+    pub fn refresh_after(&self, change: Timestamp) -> bool {
+        let is_outdated = self
+            .latest()
+            .is_some_and(|seen| seen.at.duration_since(change).as_secs_f64() < seen.seconds);
+        if is_outdated {
+            self.refresh();
+        }
+        is_outdated
     }
 
     async fn read_healing(&self) -> (Option<KubeClient>, Result<HealingStatus, String>) {

@@ -24,6 +24,8 @@ pub enum DriftState {
 pub struct DriftSnapshot {
     /// None before the first comparison has ended.
     pub at: Option<Timestamp>,
+    #[serde(skip)]
+    began: Option<Timestamp>,
     pub state: DriftState,
     #[serde(flatten)]
     pub drift: ClusterDrift,
@@ -58,6 +60,15 @@ impl DriftCache {
         self.again.notify_one();
     }
 
+    /// Compares again if the latest comparison began before `change`, and returns whether it did.
+    pub fn refresh_after(&self, change: Timestamp) -> bool {
+        let is_outdated = self.latest().began.is_some_and(|began| began < change);
+        if is_outdated {
+            self.refresh();
+        }
+        is_outdated
+    }
+
     async fn compare(&self) -> Result<ClusterDrift, String> {
         let _files = self.checkout.pull().await?;
         let inventory = Arc::clone(&self.site.inventory);
@@ -75,6 +86,7 @@ impl DriftCache {
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
         let comparing = async {
             while !self.every.is_zero() {
+                let began = Some(Timestamp::now());
                 let drift = self.compare().await.unwrap_or_else(|why| ClusterDrift {
                     problems: vec![why],
                     ..ClusterDrift::default()
@@ -85,8 +97,12 @@ impl DriftCache {
                     (true, false) => DriftState::Unknown,
                 };
                 let at = Some(Timestamp::now());
-                self.seen
-                    .send_replace(Arc::new(DriftSnapshot { at, state, drift }));
+                self.seen.send_replace(Arc::new(DriftSnapshot {
+                    at,
+                    began,
+                    state,
+                    drift,
+                }));
                 tokio::select! {
                     () = tokio::time::sleep(self.every) => {}
                     () = self.again.notified() => {}

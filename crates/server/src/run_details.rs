@@ -2,7 +2,7 @@
 
 use super::run_registry;
 use indexmap::IndexMap;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{
     EventRecord, HostRecap, MessageLevel, PlannedStep, RunEvent, RunMeta, RunState, RunSummary,
     TaskStatus,
@@ -24,11 +24,28 @@ pub struct RunRow {
     pub state: &'static str,
     /// It runs, or ran, on another controller.
     pub elsewhere: bool,
+    pub plan_only: bool,
 }
 
 impl RunRow {
     pub fn from_local_run(run: &RunSummary) -> Self {
-        Self::from_meta(&run.meta, run.last, run.state.name(), false)
+        let last = if run.state == RunState::Running {
+            Timestamp::now()
+        } else {
+            run.last
+        };
+        Self::from_meta(&run.meta, last, run.state.name(), false)
+    }
+
+    /// When a run of this controller stopped changing things. None while it runs, and for a plan.
+    pub fn end_of_changes(&self) -> Option<Timestamp> {
+        let has_ended =
+            !(self.plan_only || self.elsewhere || self.state == RunState::Running.name());
+        let duration = SignedDuration::try_from_secs_f64(self.seconds).ok()?;
+        self.started
+            .checked_add(duration)
+            .ok()
+            .filter(|end| has_ended && *end <= Timestamp::now())
     }
 
     pub fn from_shared_run(reported: &run_registry::SharedRun, now: Timestamp) -> Self {
@@ -49,6 +66,7 @@ impl RunRow {
             seconds: last.duration_since(meta.started).as_secs_f64(),
             state,
             elsewhere,
+            plan_only: meta.only_plans(),
         }
     }
 }
@@ -69,6 +87,8 @@ pub struct RunDetails {
     pub notes: Vec<RunNote>,
     /// How far something long is.
     pub progress: Option<String>,
+    #[serde(skip)]
+    latest_step: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -93,6 +113,8 @@ pub struct StepDetails {
 pub struct PlayDetails {
     pub name: String,
     pub hosts: usize,
+    /// The id of the step that has run it.
+    pub step: Option<String>,
     pub tasks: Vec<TaskDetails>,
 }
 
@@ -143,6 +165,7 @@ pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
         recap: IndexMap::new(),
         notes: Vec::new(),
         progress: None,
+        latest_step: None,
     };
     for record in records {
         details.apply_event(&record.event);
@@ -178,7 +201,11 @@ impl RunDetails {
                     steps: steps.iter().map(step).collect(),
                 });
             }
-            RunEvent::StepStarted { step, .. } => self.step(step, |step| step.state = "running"),
+            RunEvent::StepStarted { step, .. } => {
+                self.step(step, |step| step.state = "running");
+                self.latest_step = Some(step.clone());
+                self.progress = None;
+            }
             RunEvent::StepSucceeded {
                 step,
                 outcome,
@@ -212,6 +239,7 @@ impl RunDetails {
             RunEvent::PlayStarted { name, hosts, .. } => self.plays.push(PlayDetails {
                 name: name.clone(),
                 hosts: hosts.len(),
+                step: self.latest_step.clone(),
                 tasks: Vec::new(),
             }),
             RunEvent::TaskStarted { name, role, .. } => {
@@ -291,18 +319,27 @@ impl RunDetails {
 
     /// A run of one task has no play of its own.
     fn play(&mut self) -> &mut PlayDetails {
-        if self.plays.is_empty() {
-            self.plays.push(PlayDetails::default());
+        if self
+            .plays
+            .last()
+            .is_none_or(|play| play.step != self.latest_step)
+        {
+            self.plays.push(PlayDetails {
+                step: self.latest_step.clone(),
+                ..PlayDetails::default()
+            });
         }
         let last = self.plays.len() - 1;
         &mut self.plays[last]
     }
 
     fn task(&mut self) -> &mut TaskDetails {
-        let play = self.play();
-        if play.tasks.is_empty() {
-            play.tasks.push(TaskDetails::default());
+        // Not of the latest step: where steps run together, another one may have begun since the task did.
+        if self.plays.last().is_none_or(|play| play.tasks.is_empty()) {
+            self.play().tasks.push(TaskDetails::default());
         }
+        let last = self.plays.len() - 1;
+        let play = &mut self.plays[last];
         let last = play.tasks.len() - 1;
         &mut play.tasks[last]
     }

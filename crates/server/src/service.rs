@@ -31,6 +31,8 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 /// How long a new run is waited for: until it has a record, or has refused.
 const FIRST_WORD: Duration = Duration::from_secs(15);
+/// Pages are needed most when etcd hangs.
+const STORE_PATIENCE: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(100);
 /// Pages show the latest runs. Mostly these are enough, and the others aren't read.
 const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
@@ -48,6 +50,7 @@ pub struct ClusterService {
     pub drift_cache: Arc<DriftCache>,
     pub site: ClusterSite,
     pub store: Arc<dyn ScheduleStore>,
+    pub is_store_in_etcd: bool,
     pub children: Arc<RunProcesses>,
     pub backup_cache: BackupCache,
     pub schedules: Vec<JobSchedule>,
@@ -132,10 +135,29 @@ impl ClusterService {
         })
     }
 
+    /// Doesn't wait for an etcd that was down at the latest look.
+    async fn read_store<T>(
+        &self,
+        read: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        if !self.is_store_in_etcd {
+            return read.await;
+        }
+        if self
+            .cluster_cache
+            .latest()
+            .is_some_and(|seen| !seen.has_quorum())
+        {
+            return Err("etcd is unreachable or has no quorum".to_owned());
+        }
+        let answer = tokio::time::timeout(STORE_PATIENCE, read).await;
+        answer.unwrap_or_else(|_| Err("etcd does not answer".to_owned()))
+    }
+
     /// Backup sets, the latest first.
     pub async fn backups(&self) -> Result<Arc<Vec<BackupSummary>>, ApiError> {
         self.backup_cache
-            .list(&self.site.places())
+            .list(&self.site)
             .await
             .map_err(ApiError::upstream)
     }
@@ -144,11 +166,13 @@ impl ClusterService {
     pub async fn list_runs(
         &self,
         most: usize,
+        with_plans: bool,
         user: &AuthenticatedUser,
     ) -> Result<Vec<RunRow>, ApiError> {
         let latest = move |root: &std::path::Path| {
             let recent = kopsrun_journal::list_since(root, Timestamp::now() - RECENT)?;
-            if recent.len() < most {
+            let is_listed = |run: &&RunSummary| with_plans || !run.meta.only_plans();
+            if recent.iter().filter(is_listed).count() < most {
                 kopsrun_journal::list(root)
             } else {
                 Ok(recent)
@@ -157,7 +181,8 @@ impl ClusterService {
         let here = self.records(latest).await?;
         let mut lines: Vec<RunRow> = here.iter().map(RunRow::from_local_run).collect();
         // Without etcd those of the others can't be known, and ours still count.
-        let others = run_registry::list_remote(self.store.as_ref(), &here)
+        let others = self
+            .read_store(run_registry::list_remote(self.store.as_ref(), &here))
             .await
             .unwrap_or_default();
         let now = Timestamp::now();
@@ -166,6 +191,7 @@ impl ClusterService {
                 .iter()
                 .map(|shared_run| RunRow::from_shared_run(shared_run, now)),
         );
+        lines.retain(|run| with_plans || !run.plan_only);
         lines.sort_by(|a, b| (b.started, &b.id).cmp(&(a.started, &a.id)));
         lines.truncate(most);
         Ok(match user.role {
@@ -325,15 +351,10 @@ impl ClusterService {
     }
 
     pub async fn schedules(&self) -> Result<Vec<ScheduleStatus>, ApiError> {
-        let mut all = Vec::new();
-        for schedule in &self.schedules {
-            all.push(
-                self.schedule_status(schedule)
-                    .await
-                    .map_err(ApiError::upstream)?,
-            );
-        }
-        Ok(all)
+        let each = Vec::from_iter(self.schedules.iter().map(|one| self.schedule_status(one)));
+        self.read_store(futures::future::try_join_all(each))
+            .await
+            .map_err(ApiError::upstream)
     }
 
     /// What the settings alone say of the schedules.

@@ -113,6 +113,7 @@ pub async fn start(
         drift_cache: Arc::clone(&drift_cache),
         site: site.clone(),
         store: Arc::clone(&store),
+        is_store_in_etcd: etcd.is_some(),
         children: Arc::clone(&children),
         backup_cache: super::backup_cache::BackupCache::default(),
         schedules: schedules.clone(),

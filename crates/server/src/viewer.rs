@@ -81,6 +81,7 @@ pub(crate) fn run_row(row: RunRow) -> RunRow {
         seconds: row.seconds,
         state: row.state,
         elsewhere: row.elsewhere,
+        plan_only: row.plan_only,
     }
 }
 

@@ -20,13 +20,13 @@ const WRITER: &str = r#"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name
 const HEAL: &str = "heal: {mode: act, every: 1s, brake: {sick: 2}, rules: [{name: workers, hosts: 'kube_node:!kube_control_plane', grace: 0s, healthy_for: 2s,
   checks: [{kind: condition, for: 1s}], steps: [{fence: {power_on: true}}]}]}";
 
-struct BmcEmulators {
+pub struct BmcEmulators {
     program: Child,
     uuids: BTreeMap<String, String>,
 }
 
 impl BmcEmulators {
-    fn start(cluster: &KubeCluster) -> Self {
+    pub fn start(cluster: &KubeCluster) -> Self {
         let lab = &cluster.0;
         let pairs = cluster.kubectl(&[
             "get",
@@ -66,7 +66,7 @@ impl BmcEmulators {
     }
 
     /// `host` gets the Redfish system of `machine`.
-    fn declare_redfish(&self, lab: &TestLab, host: &str, machine: &str) -> Value {
+    pub fn declare_redfish(&self, lab: &TestLab, host: &str, machine: &str) -> Value {
         let url = format!(
             "https://127.0.0.1:8443/redfish/v1/Systems/{}",
             self.uuids[machine]

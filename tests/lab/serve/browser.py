@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time as clock
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -47,7 +48,7 @@ def person(browser, who, **look):
     return page
 
 
-def inspect(page, name, audited=("light",)):
+def inspect(page, name, audited=("light", "phone-dark")):
     """Keeps pictures of the page. It is accessible, and no wider than the screen."""
     for look, (size, colours) in reversed(LOOKS.items()):
         page.set_viewport_size(size)
@@ -57,6 +58,83 @@ def inspect(page, name, audited=("light",)):
         if look in audited:
             found = Axe().run(page)
             assert not found.violations_count, f"{look} {name}: {found.generate_report()}"
+
+
+def every_control_is_reached_by_tab(page):
+    page.reload()
+    page.evaluate("document.querySelector('main').dataset.static = ''")
+    count = page.evaluate("""() => {
+        window.unvisited = new Set([...document.querySelectorAll('a, button, input, select, summary, [tabindex]')].filter((one) => one.checkVisibility()));
+        addEventListener('keyup', ({ target }) => getComputedStyle(target).outlineStyle !== 'none' && unvisited.delete(target));
+        return unvisited.size;
+    }""")
+    for _ in range(count):
+        page.keyboard.press("Tab")
+    left = page.evaluate("[...unvisited].filter((one) => one.isConnected).map((one) => one.outerHTML)")
+    assert not left, (page.url, left)
+
+
+def press_with_keyboard(page, control):
+    expect(control).to_be_visible(timeout=120_000)
+    for _ in range(80):
+        page.keyboard.press("Tab")
+        if control.evaluate("(one) => one === document.activeElement"):
+            return page.keyboard.press("Enter")
+    sys.exit(f"Tab doesn't reach {control}")
+
+
+def wait_until_done(page):
+    expect(page.locator("main p").first).to_contain_text("with exit code", timeout=400_000)
+    assert "done with exit code 0" in page.locator("main p").first.inner_text(), page.locator("main").inner_text()
+
+
+def run_with_keyboard(page, path, operation):
+    page.goto(f"{BASE}{path}")
+    press_with_keyboard(page, page.locator(f"#{operation} summary"))
+    press_with_keyboard(page, page.locator(f"#{operation} button"))
+    press_with_keyboard(page, page.get_by_role("button", name="Run this plan"))
+    wait_until_done(page)
+
+
+def a_deletion_is_undone(browser):
+    page = person(browser, "alice")
+    page.goto(f"{BASE}/backups")
+    expect(page.get_by_text("only on this controller")).to_be_visible()
+    press_with_keyboard(page, page.get_by_role("button", name="Take a backup"))
+    wait_until_done(page)
+    page.goto(f"{BASE}/backups")
+    press_with_keyboard(page, page.get_by_role("link", name="what was deleted"))
+    restore = page.get_by_role("button", name="Plan the restore of configmaps/prices")
+    expect(restore).to_be_visible()
+    inspect(page, "deleted")
+    assert person(browser, "bob").request.get(page.url).status == 403
+    press_with_keyboard(page, restore)
+    press_with_keyboard(page, page.get_by_role("button", name="Run this plan"))
+    wait_until_done(page)
+
+
+def the_authorities_are_rotated(browser):
+    page = person(browser, "alice")
+    page.goto(f"{BASE}/drift")
+    expect(page.locator(".banner", has_text="edited by hand")).to_contain_text("maxPods", timeout=60_000)
+    inspect(page, "drift-of-settings")
+    a_backup_is_proven(browser)
+    run_with_keyboard(page, "/certificates", "rotate-certificates")
+    page.goto(f"{BASE}/certificates")
+    expect(page.get_by_text("A rotation of the CAs is under way")).to_be_visible(timeout=60_000)
+    inspect(page, "rotation")
+    run_with_keyboard(page, "/certificates", "commit-rotation")
+    page.goto(BASE)
+    expect(page.get_by_text("The cluster works")).to_be_visible(timeout=60_000)
+
+
+def a_node_is_fenced(browser):
+    page = person(browser, "alice")
+    run_with_keyboard(page, "/nodes/node4", "fence")
+    page.goto(f"{BASE}/nodes/node4")
+    expect(page.locator("main p").first).to_contain_text("fenced")
+    inspect(page, "fenced")
+    run_with_keyboard(page, "/nodes/node4", "unfence")
 
 
 def a_link_signs_in_once(browser):
@@ -104,7 +182,8 @@ def every_page_is_light_and_for_everybody(browser):
         heaviest = max(heaviest, page.evaluate(WEIGHT))
         paint = page.evaluate("performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0")
         slowest = max(slowest, paint)
-        inspect(page, path.split("/")[1] or "cluster", ("light", "phone-dark"))
+        inspect(page, path.split("/")[1] or "cluster")
+        every_control_is_reached_by_tab(page)
     assert heaviest < HEAVIEST, heaviest
     return {"bytes": heaviest, "first_paint_ms": round(slowest)}
 
@@ -129,6 +208,7 @@ def a_plan_is_looked_at_and_carried_out(browser):
     form.get_by_label("Node").select_option("node5")
     form.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_text("nothing was changed")).to_be_visible(timeout=60_000)
+    expect(page.locator("main p").first).to_contain_text("waiting for your decision")
     inspect(page, "plan")
     page.get_by_role("button", name="Run this plan").click()
     # From here on the page changes by itself.
@@ -161,10 +241,13 @@ def runs_are_searched(browser):
     page.goto(f"{BASE}/runs")
     page.get_by_label("Search").fill("ALICE drain")
     page.get_by_role("button", name="Filter").click()
-    expect(page.locator("tbody tr")).to_have_count(2)
+    expect(page.locator("tbody tr")).to_have_count(1)
     time = page.locator("tbody time").first
     in_tokyo = datetime.strptime(time.get_attribute("datetime"), "%Y-%m-%dT%H:%M:%SZ") + timedelta(hours=9)
     expect(time).to_contain_text(in_tokyo.strftime("%Y-%m-%d %H:%M"))
+    page.get_by_label("State").select_option("plan")
+    page.get_by_role("button", name="Filter").click()
+    expect(page.locator("tbody tr")).to_contain_text("--plan")
     page.get_by_label("State").select_option("unsuccessful")
     page.get_by_role("button", name="Filter").click()
     expect(page.get_by_text("No run matches")).to_be_visible()
@@ -275,8 +358,11 @@ def a_dead_node_is_replaced(browser):
     page.get_by_role("button", name="This is the new machine").click()
     page.get_by_role("button", name="Run this plan").click(timeout=60_000)
     task = page.locator("details").first
-    task.locator("summary").click(timeout=120_000)
+    task.locator("summary").first.click(timeout=120_000)
     tasks = page.locator("details").count()
+    home = page.request.get(BASE).text()
+    assert "Running: " in home and "steps done" in home and "Inspect or replace" not in home, home
+    expect(page.get_by_role("heading", level=1)).to_contain_text("Replace")
     expect(page.locator("main p").first).to_contain_text("with exit code", timeout=300_000)
     expect(page.locator("main p").first).to_contain_text("done")
     assert page.locator("details").count() > tasks, "the page never changed around the open task"
@@ -324,11 +410,17 @@ def who_may_only_look_changes_nothing(browser):
 
 
 def the_page_says_that_etcd_is_gone(browser):
+    began = clock.monotonic()
     page = person(browser, "alice")
+    seconds = {"first page": clock.monotonic() - began}
     expect(page.locator(".banner.bad")).to_contain_text("etcd", timeout=60_000)
-    page.screenshot(path=f"{PICTURES}/cluster-without-etcd.png", full_page=True)
+    seconds["noticed"] = clock.monotonic() - began
+    inspect(page, "cluster-without-etcd")
     for path in PAGES:
+        began = clock.monotonic()
         assert page.goto(f"{BASE}{path}").status == 200, path
+        seconds[path] = clock.monotonic() - began
+    Path(f"{PICTURES}/without-etcd.json").write_text(json.dumps(seconds), encoding="utf-8")
     page.goto(f"{BASE}/schedules")
     expect(page.locator(".banner.bad")).to_contain_text("no scheduled job is started")
     expect(page.get_by_role("heading", name="greeting")).to_be_visible()
@@ -349,6 +441,9 @@ SITUATIONS = {
     "with three members": before_a_disaster,
     "with a new machine": both_fingerprints_are_shown,
     "with another machine": only_the_shown_key_is_accepted,
+    "after a deletion": a_deletion_is_undone,
+    "after a leak": the_authorities_are_rotated,
+    "with a BMC": a_node_is_fenced,
     "to replace": a_dead_node_is_replaced,
     "without etcd": the_page_says_that_etcd_is_gone,
 }

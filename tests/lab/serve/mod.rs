@@ -2,7 +2,8 @@
 //! lab.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES, WEB};
+use crate::fencing::BmcEmulators;
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ONE_PLANE, PLANES, WEB};
 use crate::machines::{FinishedCommand, finish};
 use crate::oracle;
 use serde_json::{Value, json};
@@ -245,6 +246,44 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
             .count()
             == 3
     });
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn the_keyboard_restores_objects_rotates_and_fences() {
+    let hosts = ["node1", "node4"];
+    let cluster = KubeCluster::of_kubeadm("keyboard", NEW, &hosts);
+    let lab = &cluster.0;
+    let emulators = BmcEmulators::start(&cluster);
+    emulators.declare_redfish(lab, "node4", "node4");
+    lab.sh(
+        "node4",
+        "echo 'maxPods: 200' >>/var/lib/kubelet/config.yaml",
+    );
+    let (alice, operator) = person(&cluster, "alice", "operator");
+    let (bob, viewer) = person(&cluster, "bob", "viewer");
+    lab.write(
+        "8620.yml",
+        &format!("serve:\n  people:\n  {operator}\n  {viewer}\n"),
+    );
+    lab.succeed(&["backup", "create"]);
+    let tokens = json!({ "alice": alice, "bob": bob });
+    let daemon = first(&cluster, &tokens);
+    cluster.kubectl(&["create", "configmap", "prices", "--from-literal=tea=3"]);
+    cluster.kubectl(&["delete", "configmap", "prices"]);
+    browse(&daemon, &tokens, "after a deletion").says(0, &[]);
+    assert_eq!(
+        cluster.kubectl(&["get", "configmap", "prices", "-o", "jsonpath={.data.tea}"]),
+        "3"
+    );
+    let read_ca = || lab.sh("node4", "cat /etc/kubernetes/pki/ca.crt");
+    let old = read_ca();
+    browse(&daemon, &tokens, "after a leak").says(0, &[]);
+    assert!(!read_ca().contains(&old));
+    cluster.reload_credentials();
+    browse(&daemon, &tokens, "with a BMC").says(0, &[]);
+    daemon.kill();
+    ClusterCheck::new(&cluster, &hosts[..1], &hosts).assert_healthy("work in the browser");
 }
 
 /// Between the plan and the click, yet another machine takes the address: it must not get in.

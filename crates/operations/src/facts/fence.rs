@@ -28,7 +28,7 @@ fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, StepFai
 }
 
 /// Also where it is wrong: whoever uses it will say so.
-pub(crate) fn has_device(site: &ClusterSite, host: &str) -> bool {
+pub fn has_device(site: &ClusterSite, host: &str) -> bool {
     read_variable(site, host) != Ok(None)
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn describe_shared_device(hosts: &[String]) -> StepFailure {
     .hint("give each host its own address or plug in the inventory")
 }
 
-pub(crate) fn is_out_of_service(node: &Node) -> bool {
+pub fn is_out_of_service(node: &Node) -> bool {
     taints(node).iter().any(|taint| taint.key == OUT_OF_SERVICE)
 }
 

@@ -42,6 +42,9 @@ pub struct ClusterOverview {
     /// How many workers have not shown their certificates: they did not answer, or were not asked because there are many.
     #[serde(default)]
     pub workers_not_read: usize,
+    /// A rotation of the CAs has begun, and is neither committed nor taken back.
+    #[serde(default)]
+    pub is_rotating: bool,
     pub backup: Option<BackupOverview>,
     /// This user's scheduled backups of the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -215,6 +218,7 @@ pub async fn with_certificates(
             }),
         certificates_soon: listing.certificates.iter().filter(soon).count(),
         workers_not_read,
+        is_rotating,
         kubernetes,
         etcd,
         backup,

@@ -91,6 +91,7 @@ components:
         started: {$ref: '#/components/schemas/time'}
         seconds: {type: number}
         state: {type: string, enum: [running, killed, lost, done, refused, unwound, stuck, failed, interrupted]}
+        plan_only: {type: boolean, description: The run only shows a plan}
         elsewhere: {type: boolean, description: The run is on another controller}
     backup:
       type: object

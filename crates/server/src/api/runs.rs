@@ -36,7 +36,9 @@ pub async fn list(
 ) -> ApiResult {
     match most {
         Ok(Query(most)) => Ok(answer(
-            &cluster_service.list_runs(most.limit.into(), &guest).await?,
+            &cluster_service
+                .list_runs(most.limit.into(), true, &guest)
+                .await?,
         )),
         Err(why) => Ok(error_response(StatusCode::BAD_REQUEST, &why.body_text())),
     }

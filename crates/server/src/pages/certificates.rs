@@ -53,10 +53,17 @@ pub(super) async fn show(page: PageRequest) -> Response {
     let (mut shown, good): (Vec<_>, Vec<_>) = group_copies(&listing.certificates)
         .into_iter()
         .partition(|one| one.expires_soon || !one.problems.is_empty());
+    let operations: &[&str] = if seen.overview.is_rotating {
+        &["commit-rotation", "rotate-certificates", "revert-rotation"]
+    } else {
+        &["renew-certificates", "rotate-certificates"]
+    };
     let counts = context! {
         total => shown.len() + good.len(),
         bad => shown.len(),
         next_days => good.iter().map(|one| one.days).min(),
+        is_rotating => seen.overview.is_rotating,
+        ..page.operation_forms(operations)
     };
     if page.wants_all() {
         shown.extend(good);

@@ -1,6 +1,7 @@
 //! Drawings: where things are put. The templates have the shapes.
 
 use crate::run_details::StepDetails;
+use indexmap::IndexSet;
 use kopsrun_operations::facts::certs::list_certs::CertificateLine;
 use serde::Serialize;
 
@@ -85,6 +86,8 @@ pub(super) struct CertificateAxis {
     width: i64,
     height: i64,
     marks: Vec<AxisMark>,
+    /// Node, and the height of its row.
+    rows: Vec<(String, i64)>,
     dots: Vec<CertificateExpiry>,
 }
 
@@ -99,48 +102,55 @@ struct CertificateExpiry {
     x: i64,
     y: i64,
     class: &'static str,
-    text: String,
+    /// Of the first to expire.
+    days: i64,
+    count: usize,
 }
 
 const WIDTH: i64 = 900;
-const ROW: i64 = 18;
+const ROW: i64 = 26;
+const LABEL: i64 = 180;
+const MOST_ROWS: usize = 12;
 /// Ten years, as authorities have.
 const FAR: f64 = 3650.0;
 
 fn x(days: i64) -> i64 {
     let share = (days.max(0) as f64 / FAR).min(1.0).powf(0.4);
-    30 + (share * (WIDTH - 60) as f64) as i64
+    LABEL + (share * (WIDTH - LABEL - 30) as f64) as i64
 }
 
 pub(super) fn axis(certificates: &[CertificateLine]) -> CertificateAxis {
-    let mut nodes: Vec<&str> = Vec::new();
-    let mut dots = Vec::new();
-    for line in certificates {
-        let row = nodes
-            .iter()
-            .position(|node| *node == line.node)
-            .unwrap_or_else(|| {
-                nodes.push(&line.node);
-                nodes.len() - 1
-            });
-        dots.push(CertificateExpiry {
-            x: x(line.days),
-            y: 12 + i64::try_from(row).unwrap_or(0) * ROW,
-            class: match line.days {
+    let mut certificates = Vec::from_iter(certificates);
+    certificates.sort_by_key(|line| line.days);
+    let nodes = IndexSet::<&String>::from_iter(certificates.iter().map(|line| &line.node));
+    let rows = (0..).zip(nodes).take(MOST_ROWS);
+    let rows = Vec::from_iter(rows.map(|(row, node)| (node.clone(), 14 + row * ROW)));
+    let mut dots: Vec<CertificateExpiry> = Vec::new();
+    for &(ref node, y) in &rows {
+        for line in certificates.iter().filter(|line| line.node == *node) {
+            let (days, x) = (line.days, x(line.days));
+            let class = match days {
                 ..14 => "bad",
                 14..30 => "warn",
                 _ => "",
-            },
-            text: format!(
-                "{}: {} expires in {} days",
-                line.node, line.found.place, line.days
-            ),
-        });
+            };
+            match dots.last_mut() {
+                Some(dot) if dot.y == y && x - dot.x < ROW => dot.count += 1,
+                _ => dots.push(CertificateExpiry {
+                    x,
+                    y,
+                    class,
+                    days,
+                    count: 1,
+                }),
+            }
+        }
     }
     let mark = |(days, text)| AxisMark { x: x(days), text };
     CertificateAxis {
         width: WIDTH,
-        height: 30 + i64::try_from(nodes.len()).unwrap_or(0) * ROW,
+        height: 30 + i64::try_from(rows.len()).unwrap_or(0) * ROW,
+        rows,
         marks: [
             (0, "now"),
             (30, "1 month"),

@@ -3,6 +3,7 @@
 use super::node_list::NodeQuery;
 use super::request::PageRequest;
 use crate::cluster_cache::ClusterSnapshot;
+use crate::run_details::{RunDetails, RunRow};
 use axum::response::Response;
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
@@ -21,9 +22,12 @@ pub(super) async fn show(page: PageRequest) -> Response {
     // The runs are no reason not to see the cluster.
     let runs = page
         .service
-        .list_runs(5, &page.user)
+        .list_runs(5, false, &page.user)
         .await
         .unwrap_or_default();
+    let active = read_active_runs(&page, seen.as_deref(), &runs).await;
+    let change = runs.iter().filter_map(RunRow::end_of_changes).max();
+    let is_outdated = change.is_some_and(|at| page.service.cluster_cache.refresh_after(at));
     let query = NodeQuery {
         filter: page.parameter("filter"),
         sort: page.parameter("sort"),
@@ -33,7 +37,37 @@ pub(super) async fn show(page: PageRequest) -> Response {
         || context! {},
         |seen| overview(&page.service.site, &seen, query),
     );
-    page.render("cluster.html", context! { runs => Serde(&runs), ..more })
+    page.render("cluster.html", context! { runs => Serde(&runs), active => Serde(&active), is_outdated => is_outdated, ..more })
+}
+
+/// The snapshot lacks a run that has just begun, and the recent runs lack a long one.
+async fn read_active_runs(
+    page: &PageRequest,
+    seen: Option<&ClusterSnapshot>,
+    recent: &[RunRow],
+) -> Vec<RunDetails> {
+    let is_active = |run: &RunRow| run.state == "running" && !run.plan_only;
+    let earlier = seen
+        .iter()
+        .flat_map(|seen| &seen.overview.runs)
+        .filter(|run| !run.waits);
+    let mut ids = BTreeSet::from_iter(earlier.map(|run| &run.id));
+    ids.extend(
+        recent
+            .iter()
+            .filter(|run| is_active(run))
+            .map(|run| &run.id),
+    );
+    let mut active = Vec::new();
+    for id in ids.into_iter().take(FEW) {
+        if let Ok(mut details) = page.service.run(id, &page.user).await
+            && is_active(&details.run)
+        {
+            details.plays.clear();
+            active.push(details);
+        }
+    }
+    active
 }
 
 /// Only for a link: operations find the member of a host themselves.

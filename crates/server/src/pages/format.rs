@@ -60,7 +60,8 @@ fn bytes(count: Value) -> String {
 
 /// What was meant, without the words that all of a daemon's runs have.
 pub(super) fn shorten_command(line: &str) -> String {
-    const COMMON: [&str; 10] = [
+    const COMMON: [&str; 11] = [
+        "--host-key=",
         "--shown-plan=",
         "--inventory=",
         "--backups-dir=",

@@ -76,7 +76,7 @@ if (events) {
   let waiting;
   source.onmessage = () => { waiting ??= setTimeout(() => { waiting = undefined; refresh(); }, 300); };
   source.addEventListener('end', () => { source.close(); refresh(); });
-} else {
-  setInterval(refresh, PAUSE);
 }
+// A run's clock goes on between its events.
+setInterval(() => { if (!events || main.dataset.events) refresh(); }, events ? 1000 : PAUSE);
 document.addEventListener('visibilitychange', refresh);

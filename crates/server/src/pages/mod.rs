@@ -51,6 +51,7 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "backup.html",
         "compare.html",
         "objects.html",
+        "deleted.html",
         "host_key.html",
         "runs.html",
         "run.html",
@@ -87,6 +88,7 @@ pub fn router(gate: Arc<Authenticator>) -> Router<Arc<ClusterService>> {
         .route("/backups/{name}", get(backups::show))
         .route("/backups/{name}/compare", get(backups::compare))
         .route("/backups/{name}/objects", get(objects::browse))
+        .route("/backups/{name}/deleted", get(objects::list_deleted))
         .route("/certificates", get(certificates::show))
         .route("/schedules", get(operations::schedules))
         .route("/schedules/{name}/{verb}", post(actions::schedule))

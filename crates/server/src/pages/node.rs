@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, Pod};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::facts::node;
+use kopsrun_operations::facts::{fence, node};
 use kopsrun_operations::steps::drain::capacity;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
@@ -53,6 +53,7 @@ async fn read_node(
 pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Response {
     let site = &page.service.site;
     let seen = page.service.cluster_cache.latest();
+    let seen = seen.filter(|seen| seen.overview.kubernetes.is_some());
     let read = match seen.as_ref().and_then(|seen| seen.kube.as_ref()) {
         Some(api) => match tokio::time::timeout(PATIENCE, read_node(site, api, &name)).await {
             Ok(read) => read.map_err(|error| error.to_string()),
@@ -70,7 +71,17 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
         });
     }
     let host = live.host.clone().or_else(|| is_host.then(|| name.clone()));
-    let operations = fitting_operations(live.node.as_ref(), unread.is_none());
+    let mut operations = fitting_operations(live.node.as_ref(), unread.is_none()).to_vec();
+    if host
+        .as_ref()
+        .is_some_and(|host| fence::has_device(site, host))
+    {
+        match &live.node {
+            Some(node) if fence::is_out_of_service(node) => operations.insert(0, "unfence"),
+            Some(node) if !kube::is_ready(node) => operations.insert(1, "fence"),
+            _ => operations.push("fence"),
+        }
+    }
     let name = live.node.as_ref().map_or(name.as_str(), node::name);
     let values = context! {
         name => name,
@@ -79,7 +90,7 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
         node => live.node.as_ref().map(|node| describe_node(node, &live.pods)),
         pods => live.pods.iter().map(describe_pod).collect::<Vec<_>>(),
         healing => healing::describe_nodes(&page, Some(name)).pop(),
-        ..page.operation_forms(operations)
+        ..page.operation_forms(&operations)
     };
     page.render("node.html", values)
 }

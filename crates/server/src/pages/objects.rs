@@ -6,7 +6,10 @@ use crate::service::ApiError;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::response::Response;
-use kopsrun_operations::tools::backup::stored_objects::list_objects;
+use futures::future::BoxFuture;
+use kopsrun_backup::BackupSet;
+use kopsrun_operations::engine::{StepFailure, cluster_site::ClusterSite};
+use kopsrun_operations::tools::backup::stored_objects::{deleted::list_deletions, list_objects};
 use minijinja::context;
 use minijinja::value::Serde;
 use std::collections::BTreeMap;
@@ -14,26 +17,48 @@ use std::sync::Arc;
 
 const MOST_ROWS: usize = 500;
 
-pub(super) async fn browse(page: PageRequest, Path(name): Path<String>) -> Response {
+async fn read_set<T: Send + 'static>(
+    page: &PageRequest,
+    name: &str,
+    read: for<'a> fn(&'a ClusterSite, &'a BackupSet) -> BoxFuture<'a, Result<T, StepFailure>>,
+) -> Result<T, ApiError> {
     if !page.is_operator() {
-        return page.render_error(ApiError(
-            StatusCode::FORBIDDEN,
-            "only operators may see the names of objects".to_owned(),
-        ));
+        let why = "only operators may see the names of objects";
+        return Err(ApiError(StatusCode::FORBIDDEN, why.to_owned()));
     }
-    let (service, set) = (Arc::clone(&page.service), name.clone());
+    let (service, name) = (Arc::clone(&page.service), name.to_owned());
     // The permit goes with the work, which continues when the browser has left.
     let permit = Arc::clone(&service.comparing).acquire_owned().await;
     let listed = tokio::spawn(async move {
-        let (_permit, set) = (permit, find_local_set(&service.site, &set)?);
-        list_objects(&service.site, &set)
+        let (_permit, set) = (permit, find_local_set(&service.site, &name)?);
+        read(&service.site, &set)
             .await
             .map_err(|why| ApiError::upstream(why.message))
     });
-    let all = match listed
+    listed
         .await
         .unwrap_or_else(|why| Err(ApiError::upstream(why.to_string())))
+}
+
+pub(super) async fn list_deleted(page: PageRequest, Path(name): Path<String>) -> Response {
+    let mut rows = match read_set(&page, &name, |site, set| {
+        Box::pin(list_deletions(site, set))
+    })
+    .await
     {
+        Ok(rows) => rows,
+        Err(why) => return page.render_error(why),
+    };
+    let more = rows.len().saturating_sub(MOST_ROWS);
+    rows.truncate(MOST_ROWS);
+    page.render(
+        "deleted.html",
+        context! { name => name, rows => Serde(&rows), more => more },
+    )
+}
+
+pub(super) async fn browse(page: PageRequest, Path(name): Path<String>) -> Response {
+    let all = match read_set(&page, &name, |site, set| Box::pin(list_objects(site, set))).await {
         Ok(all) => all,
         Err(why) => return page.render_error(why),
     };

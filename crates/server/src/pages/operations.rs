@@ -6,10 +6,47 @@ use axum::response::Response;
 use minijinja::context;
 use minijinja::value::Serde;
 
+/// The daily work first, and what loses data last.
+const GROUPS: [(&str, &[&str]); 6] = [
+    (
+        "Maintenance",
+        &["apply", "upgrade", "drain", "cordon", "uncordon"],
+    ),
+    (
+        "Nodes",
+        &[
+            "replace-node",
+            "add-node",
+            "remove-node",
+            "fence",
+            "unfence",
+        ],
+    ),
+    (
+        "Backups",
+        &["backup-create", "backup-drill", "restore-objects"],
+    ),
+    (
+        "Certificates",
+        &[
+            "renew-certificates",
+            "rotate-certificates",
+            "commit-rotation",
+            "revert-rotation",
+        ],
+    ),
+    ("Playbooks", &[]),
+    ("Last resort", &["restore-etcd"]),
+];
+
 pub(super) async fn show(page: PageRequest) -> Response {
-    let offers = page.service.offers.iter();
-    let names: Vec<&str> = offers.map(|offer| offer.name.as_str()).collect();
-    page.render("operations.html", page.operation_forms(&names))
+    let names = page.service.offers.iter().map(|offer| offer.name.as_str());
+    let playbooks = Vec::from_iter(names.filter(|name| name.starts_with("play-")));
+    let groups = GROUPS.map(|(title, names)| {
+        let names = if names.is_empty() { &playbooks } else { names };
+        context! { title => title, ..page.operation_forms(names) }
+    });
+    page.render("operations.html", context! { groups => groups.to_vec() })
 }
 
 pub(super) async fn schedules(page: PageRequest) -> Response {
@@ -26,4 +63,20 @@ pub(super) async fn schedules(page: PageRequest) -> Response {
         other => service.leader_status.other_leader(),
     };
     page.render("schedules.html", values)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_operation_is_in_one_group() {
+        for form in crate::operation_catalog::catalog(&[]) {
+            let names = super::GROUPS.iter().flat_map(|(_, names)| *names);
+            assert_eq!(
+                names.filter(|name| **name == form.name).count(),
+                1,
+                "{}",
+                form.name
+            );
+        }
+    }
 }

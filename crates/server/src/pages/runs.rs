@@ -18,7 +18,11 @@ pub(super) async fn list(page: PageRequest) -> Response {
     let (search, state) = (page.parameter("q"), page.parameter("state"));
     let is_filtered = !search.is_empty() || !state.is_empty();
     let most = if is_filtered { usize::MAX } else { LATEST + 1 };
-    let mut runs = match page.service.list_runs(most, &page.user).await {
+    let mut runs = match page
+        .service
+        .list_runs(most, state == "plan", &page.user)
+        .await
+    {
         Ok(runs) => runs,
         Err(why) => return page.render_error(why),
     };
@@ -35,6 +39,7 @@ pub(super) async fn list(page: PageRequest) -> Response {
 fn matches_filter(run: &RunRow, search: &str, state: &str) -> bool {
     let is_in_state = match state {
         "" => true,
+        "plan" => run.plan_only,
         "unsuccessful" => !["done", "running"].contains(&run.state),
         state => run.state == state,
     };
@@ -49,6 +54,11 @@ pub(super) async fn show(page: PageRequest, Path(id): Path<String>) -> Response 
         Ok(details) => details,
         Err(why) => return page.render_error(why),
     };
+    // Whoever has watched a run end looks at the cluster next.
+    if let Some(at) = details.run.end_of_changes() {
+        page.service.cluster_cache.refresh_after(at);
+        page.service.drift_cache.refresh_after(at);
+    }
     // For each play: its tasks keep their numbers, by which the browser knows those that are open.
     let mut hidden = vec![0; details.plays.len()];
     if !page.wants_all() {
