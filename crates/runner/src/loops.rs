@@ -39,6 +39,11 @@ impl HostTask {
                 // A condition that doesn't need the item may say that the loop doesn't matter.
                 let done = match self.skip(templar) {
                     Ok(Some(skipped)) => skipped,
+                    _ if looping.lookup.is_some() && !fault.undefined => {
+                        let exception = fault.message.clone();
+                        TaskResult::from_problem(TaskProblem::Unready(fault))
+                            .with("exception", exception)
+                    }
                     _ => TaskResult::from_problem(TaskProblem::Unready(fault)),
                 };
                 return self.finish(host_done, done, templar, None, started);

@@ -8,6 +8,7 @@ use super::run_state::lock;
 use kopsrun_journal::{DelegateHost, ResultDetail, RunEvent, TaskStatus};
 use kopsrun_language::inventory::HostName;
 use kopsrun_language::playbook::{InheritedKeyword, Task};
+use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::Templar;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -96,6 +97,10 @@ impl PlayBatch {
         section: TaskSection,
     ) -> Result<(), StopReason> {
         match what {
+            "flush_handlers" if task.handler => {
+                let fault = Diagnostic::new("flush_handlers cannot be used as a handler");
+                return Err(StopReason::Fault(fault.at(&task.place).absent()));
+            }
             "flush_handlers" => return self.flush(chosen, section).await,
             "end_play" | "end_batch" => {
                 // Where hosts don't wait for each other, the others end with their next task.

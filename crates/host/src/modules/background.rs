@@ -228,8 +228,14 @@ impl AsyncStatus {
         for name in ["changed", "failed", "skipped"] {
             outcome.data.shift_remove(name);
         }
-        if !ended {
-            outcome = outcome.with("stdout", "").with("stderr", "");
+        // A module that has crashed has printed no result.
+        for (from, to) in [("module_stdout", "data"), ("module_stderr", "stderr")] {
+            if let Some(text) = outcome.data.shift_remove(from) {
+                outcome = outcome.with(to, text);
+            }
+        }
+        for name in ["stdout", "stderr"] {
+            outcome.data.entry(name).or_insert_with(|| json!(""));
         }
         outcome
             .with("ansible_job_id", self.jid.clone())

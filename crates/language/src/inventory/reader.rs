@@ -84,13 +84,25 @@ impl<'a> SourceReader<'a> {
 
     fn host_list(&mut self, list: &str, source: &Path) -> Result<(), Diagnostic> {
         let place = SourceLocation::file(source);
+        let mut enabled = self
+            .settings
+            .enabled_plugins
+            .iter()
+            .map(|name| name.trim_start_matches("ansible.builtin."));
+        let has_ranges = enabled.find(|name| ["host_list", "advanced_host_list"].contains(name))
+            == Some("advanced_host_list");
         for written in list
             .split(',')
             .map(str::trim)
             .filter(|name| !name.is_empty())
         {
             let (name, port) = super::address::split_port(written).unwrap_or((written, None));
-            self.add_host(name, "ungrouped", port, &place)?;
+            let names = has_ranges
+                .then(|| super::address::expand(name).ok())
+                .flatten();
+            for name in names.unwrap_or_else(|| vec![name.to_owned()]) {
+                self.add_host(&name, "ungrouped", port, &place)?;
+            }
         }
         Ok(())
     }

@@ -75,6 +75,14 @@ impl LoadContext<'_> {
             );
             return Vec::new();
         };
+        if entries.is_empty() {
+            self.faults.push(
+                Diagnostic::new("the playbook has no play")
+                    .words("A playbook must contain at least one play")
+                    .at(&node.place)
+                    .hint("Start each play with `- hosts: …`."),
+            );
+        }
         let mut plays = Vec::new();
         for entry in entries {
             let import = ["import_playbook", "ansible.builtin.import_playbook"]
@@ -186,6 +194,13 @@ impl LoadContext<'_> {
             self.faults.push(self.no_hosts(node));
             return None;
         };
+        if let (Some((user, _)), Some(_)) = (node.entry("user"), node.entry("remote_user")) {
+            self.faults.push(
+                Diagnostic::new("the play has both `user` and `remote_user`")
+                    .at(&user.place)
+                    .hint("Remove `user`."),
+            );
+        }
         let patterns = self.ok(keyword_values::list(hosts))?;
         let hosts = self.ok(hosts_value(&patterns, hosts))?;
         let mut draft = PlayDraft::default();

@@ -377,6 +377,19 @@ impl LoadContext<'_> {
             .chain(&candidates[..1])
             .find(|file| file.is_file())
         {
+            let normalize =
+                |path: &Path| PathBuf::from(crate::path::normalize(&path.to_string_lossy()));
+            if !normalize(file).starts_with(normalize(&base)) {
+                self.faults.push(
+                    Diagnostic::new(format!(
+                        "{} is outside of the role's directory {folder}/",
+                        file.display()
+                    ))
+                    .at(place)
+                    .hint("For other files, use `include_tasks` or `include_vars`."),
+                );
+                return None;
+            }
             return Some(vec![file.clone()]);
         }
         if stem.is_dir() && matches!(folder, "vars" | "defaults") {

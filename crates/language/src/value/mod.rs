@@ -60,7 +60,7 @@ pub struct OperatorText {
     pub trusted: bool,
     /// Made by a filter that writes text (`to_json`): nobody takes it for a list, whatever it looks like.
     pub stays_text: bool,
-    /// What a value of a vault holds, as it is.
+    /// What a value of a vault holds, as it is. After `vault(wrap_object=true)` that is the ciphertext.
     pub from_vault: bool,
 }
 

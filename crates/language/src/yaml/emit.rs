@@ -6,7 +6,7 @@ use super::non_bmp_chars::EscapedChars;
 use super::resolve::{self, PlainScalar};
 use crate::source_location::Diagnostic;
 use crate::value::{Key, Value, try_sort};
-use crate::vault::SealedValue;
+use crate::vault::{SealedValue, is_encrypted};
 use indexmap::IndexMap;
 use libyaml_safer::{Break, Emitter, Encoding, Event, MappingStyle, ScalarStyle, SequenceStyle};
 use std::cmp::Ordering;
@@ -163,6 +163,9 @@ impl ValueRepresenter<'_> {
             Value::Int(value) => self.scalar(INT, value.to_string()),
             Value::BigInt(value) => self.scalar(INT, value.to_string()),
             Value::Float(value) => self.scalar(FLOAT, float(*value)),
+            Value::Str(text) if text.from_vault && is_encrypted(text.text.as_bytes()) => {
+                self.scalar(YamlNode::VAULT, text.text.to_string())
+            }
             Value::Str(text) => match self.style.blocks {
                 Some(true) if is_block(&text.text) => self.scalar(STR, for_block(&text.text)),
                 _ => self.scalar(STR, text.text.to_string()),

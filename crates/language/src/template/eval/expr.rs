@@ -10,6 +10,7 @@ use crate::template::syntax::ast::{
 use crate::template::templar::RenderedSlot;
 use crate::template::{TemplateError, filters, globals, tests};
 use crate::value::{self, Key, MissingValue, OperatorText, Value, ValueError};
+use crate::vault::SealedValue;
 use indexmap::IndexMap;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -40,7 +41,11 @@ impl TemplateInterpreter<'_> {
                 let Some(base) = base else {
                     return Err(with_span(TemplateError::new("a filter has no value"), span));
                 };
-                let value = self.eval(base)?;
+                let value = if name.rsplit('.').next() == Some("unvault") {
+                    self.eval_ciphertext(base)?
+                } else {
+                    self.eval(base)?
+                };
                 self.filter_call(value, name, arguments, span)
             }
             ExprKind::Test(base, name, arguments) => {
@@ -165,6 +170,36 @@ impl TemplateInterpreter<'_> {
     }
 
     /// What a name stands for: set by the template, a variable, a function.
+    /// `unvault` brings its own password, so a `!vault` value must reach it unopened.
+    fn eval_ciphertext(&mut self, expr: &Expr) -> EvalResult {
+        match self
+            .find_unrendered(expr)
+            .as_ref()
+            .and_then(SealedValue::from_value)
+        {
+            Some(sealed) => {
+                // The variable was read past the record of names, so the result must not be kept.
+                self.trail.changing = true;
+                Ok(Value::untrusted(sealed.ciphertext()))
+            }
+            None => self.eval(expr),
+        }
+    }
+
+    fn find_unrendered(&mut self, expr: &Expr) -> Option<Value> {
+        match &expr.kind {
+            ExprKind::Name(name) if self.frame.get(name).is_none() && !self.frame.is_blind() => {
+                self.templar.raw_variable(name)
+            }
+            ExprKind::Attr(base, name) => self.find_unrendered(base)?.get(name),
+            ExprKind::Item(base, key) => {
+                let (base, key) = (self.find_unrendered(base)?, self.eval(key).ok()?);
+                self.item(&base, &key, String::new).ok()
+            }
+            _ => None,
+        }
+    }
+
     fn name(&mut self, name: &TemplateName) -> EvalResult {
         if let Some(value) = self.frame.get(name) {
             return Ok(value);

@@ -26,6 +26,7 @@ mod subnets;
 mod tables;
 mod text;
 mod time;
+mod urlize;
 mod vault;
 mod windows;
 mod wrap;
@@ -68,7 +69,7 @@ const fn filter(
     FilterEntry { name, run, example }
 }
 
-const TABLES: [&[FilterEntry]; 26] = [
+const TABLES: [&[FilterEntry]; 27] = [
     ansible::FILTERS,
     certificates::FILTERS,
     dicts::FILTERS,
@@ -91,6 +92,7 @@ const TABLES: [&[FilterEntry]; 26] = [
     tables::FILTERS,
     text::FILTERS,
     time::FILTERS,
+    urlize::FILTERS,
     vault::FILTERS,
     windows::FILTERS,
     wrap::FILTERS,
@@ -108,10 +110,6 @@ const ALIASES: [(&str, &str); 4] = [
 /// Filters of Ansible and of its collections that this program doesn't have, and what to do instead. The table in
 /// docs/language.md is made from this one.
 pub const REFUSED: &[(&str, &str)] = &[
-    (
-        "urlize",
-        "It produces HTML, which configuration files don't need.",
-    ),
     (
         "hashids_decode",
         "It needs a Python library; store the number itself instead of a hash ID.",

@@ -251,8 +251,12 @@ fn striptags(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
 
 fn escape(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("escape")?;
+    Ok(with_trust_of(value, escape_html(&text_of(value)?)))
+}
+
+pub(super) fn escape_html(text: &str) -> String {
     let mut out = String::new();
-    for c in text_of(value)?.chars() {
+    for c in text.chars() {
         match c {
             '&' => out.push_str("&amp;"),
             '<' => out.push_str("&lt;"),
@@ -262,7 +266,7 @@ fn escape(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
             c => out.push(c),
         }
     }
-    Ok(with_trust_of(value, out))
+    out
 }
 
 fn safe(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {

@@ -50,10 +50,7 @@ fn key(secret: Option<Value>, id: Option<Value>) -> EvalResult<(VaultSecret, Opt
 fn vault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let names = ["secret", "salt", "vault_id", "wrap_object", "vaultid"];
     let [secret, salt, id, wrap, old_id] = args.bind("vault", names)?;
-    if wrap.is_some_and(|wrap| wrap.truthy()) {
-        return Err(TemplateError::new("vault: `wrap_object` isn't supported")
-            .hint("kopsrun has no Python classes."));
-    }
+
     let salt = salt.filter(|salt| !matches!(salt, Value::None));
     interp.trail.note_volatile(salt.is_none());
     let (key, id) = key(secret, id.or(old_id))?;
@@ -69,7 +66,11 @@ fn vault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     };
     let sealed =
         sealed.map_err(|error| TemplateError::new(format!("Unable to encrypt: {error}")))?;
-    Ok(with_trust_of(value, sealed.to_text()))
+    let mut sealed = with_trust_of(value, sealed.to_text());
+    if let Value::Str(text) = &mut sealed {
+        text.from_vault = wrap.is_some_and(|wrap| wrap.truthy());
+    }
+    Ok(sealed)
 }
 
 fn unvault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
