@@ -148,6 +148,31 @@ fn path(path: &Path) -> &str {
     path.to_str().expect("a temporary path")
 }
 
+/// The secret is in variables, in a broken template, in the address of a fence device and in the settings of etcd.
+fn write_bug_report(lab: &TestLab, secret: &str) -> FinishedCommand {
+    let variables = format!(
+        "{{harmless: '{secret}', broken: '{secret} {{{{ missing }}}}', http_proxy: 'http://me:{secret}@proxy:1', \
+        fence: {{redfish: 'https://me:{secret}@127.0.0.1:1', username: me, password: '{secret}'}}}}"
+    );
+    let file = lab.write("host_vars/node2.yml", &variables);
+    let settings = lab.disk("node2").join("etc/etcd.env");
+    let before = fs::read_to_string(&settings).expect("settings");
+    fs::write(
+        &settings,
+        format!("{before}\nETCD_DISCOVERY_PASSWORD={secret}\nETCD_NOVELTY={secret}\n"),
+    )
+    .expect("written");
+    let ran = lab.kopsrun(&["doctor", "--report", "report.json"]);
+    lab.kopsrun(&["doctor", "--report", "report.json"])
+        .says(4, &["was not written"]);
+    fs::remove_file(file).expect("removed");
+    let report = fs::read_to_string(lab.home().join("report.json")).expect("a report");
+    for text in ["harmless", "backup drill", "/etc/etcd.env"] {
+        assert!(report.contains(text), "{text}: {report}");
+    }
+    ran
+}
+
 #[test]
 #[ignore = "make test-full"]
 fn secrets_are_nowhere_to_be_found() {
@@ -245,6 +270,7 @@ fn secrets_are_nowhere_to_be_found() {
         "--passphrase-file",
         path(&passphrase_file),
     ]));
+    said.push(write_bug_report(&lab, &vaulted));
     for run in lab.runs() {
         let id = run.file_name().expect("a name").to_str().expect("an id");
         let (html, markdown) = (format!("{id}.html"), format!("{id}.md"));

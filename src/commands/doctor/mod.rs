@@ -1,5 +1,7 @@
 //! `kopsrun doctor`: is everything there that the other verbs will need?
 
+mod bug_report;
+
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -14,6 +16,7 @@ use crate::output::report::ReportText;
 use clap::Args;
 use indexmap::IndexMap;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 const STATE_WIDTH: usize = "warning  ".len();
 const MOST_LINES: usize = 60;
@@ -24,12 +27,18 @@ const MOST_LINES: usize = 60;
 /// BAD.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun doctor -i inventory.yml  # problems, worst first, with advice\n  kopsrun doctor -i inventory.yml -v  # also the checks that passed"
+    after_help = "Examples:\n  kopsrun doctor -i inventory.yml  # problems, worst first, with advice\n  kopsrun doctor -i inventory.yml -v  # also the checks that passed\n  kopsrun doctor -i inventory.yml --report report.json"
 )]
 pub(crate) struct DoctorArgs {
     /// Show every problem and hint, also beyond 60 lines
     #[arg(long)]
     all: bool,
+    /// Also write a new file for a bug report
+    ///
+    /// It has the findings, the names of hosts, groups and variables, and how the last runs ended. It has no values of variables,
+    /// no options of runs and no task output. Host names, addresses and paths are not hidden.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -60,6 +69,15 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
                 context.print_report(&draw(&findings, context.verbosity > 0))?;
             }
             OutputFormat::Text => context.print_report(&draw_short(&findings))?,
+        }
+        if let Some(path) = &args.report {
+            bug_report::write_report(&context.absolute_path(path), &site, &findings)?;
+            if context.format == OutputFormat::Text {
+                context.print(&format!(
+                    "wrote {}; it names hosts and addresses, so read it before you share it\n",
+                    path.display()
+                ))?;
+            }
         }
         let bad = findings
             .iter()

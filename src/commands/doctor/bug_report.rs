@@ -1,0 +1,86 @@
+//! `doctor --report`. The file is made of the fields that are listed here, so nothing gets into it by being added elsewhere.
+
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::journal::{self, RunEvent, RunSummary};
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::engine::groups;
+use crate::operations::reports::doctor::DoctorFinding;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+
+const RUNS: usize = 10;
+/// The messages of these checks may quote a variable.
+const WITHOUT_MESSAGE: [&str; 2] = ["inventory", "fence"];
+
+/// Only its owner can read the file. An existing one is not replaced.
+pub(super) fn write_report(
+    path: &Path,
+    site: &ClusterSite,
+    findings: &[DoctorFinding],
+) -> Result<(), CliFailure> {
+    let text = format!("{:#}\n", build_report(site, findings));
+    let written =
+        tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path)).and_then(|mut file| {
+            file.write_all(text.as_bytes())?;
+            file.persist_noclobber(path)
+                .map(drop)
+                .map_err(|why| why.error)
+        });
+    written.map_err(|why| {
+        CliFailure::new(
+            ExitKind::Input,
+            format!("{} was not written: {}", path.display(), why.kind()),
+        )
+        .hint("name a new file in a directory that exists")
+    })
+}
+
+fn build_report(site: &ClusterSite, findings: &[DoctorFinding]) -> Json {
+    let mut variables = BTreeSet::new();
+    for host in site.inventory.hosts().iter() {
+        if let Ok(all) = site.inventory.vars(host) {
+            variables.extend(all.keys().map(ToString::to_string));
+        }
+    }
+    let findings = findings.iter().map(|one| {
+        let message = (!WITHOUT_MESSAGE.contains(&one.what))
+            .then(|| journal::scrub(std::slice::from_ref(&one.message)).concat());
+        json!({ "about": one.about, "what": one.what, "state": one.state, "message": message })
+    });
+    let runs = journal::list(&site.runs).unwrap_or_default();
+    let runs = runs
+        .iter()
+        .rev()
+        .take(RUNS)
+        .map(|run| describe_run(site, run));
+    json!({
+        "kopsrun": env!("CARGO_PKG_VERSION"),
+        "controller": [std::env::consts::OS, std::env::consts::ARCH],
+        "at": jiff::Timestamp::now(),
+        "groups": { "kube_control_plane": groups::control_plane_hosts(site), "etcd": groups::etcd_hosts(site), "kube_node": groups::workers(site) },
+        "variables": variables,
+        "findings": Json::from_iter(findings),
+        "runs": Json::from_iter(runs),
+    })
+}
+
+fn describe_run(site: &ClusterSite, run: &RunSummary) -> Json {
+    let records = journal::open(&site.runs, &run.meta.id)
+        .map(|(_, records)| records)
+        .unwrap_or_default();
+    let steps = records.iter().filter_map(|record| match &record.event {
+        RunEvent::StepStarted { step, .. } => Some(format!("{:.0} started {step}", record.time)),
+        RunEvent::StepFailed { step, .. } => Some(format!("{:.0} failed {step}", record.time)),
+        RunEvent::UndoFinished { step, .. } => Some(format!("{:.0} undone {step}", record.time)),
+        _ => None,
+    });
+    json!({
+        "id": run.meta.id,
+        "command": run.meta.command,
+        "plan_only": run.meta.only_plans(),
+        "state": run.state.name(),
+        "steps": Json::from_iter(steps),
+    })
+}
