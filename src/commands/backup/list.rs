@@ -110,6 +110,12 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         context.print_json(&all?.into())?;
     } else {
         let mut report = draw_list(&entries);
+        if entries.is_empty()
+            && closed.is_empty()
+            && listings.iter().all(|one| one.found.damaged.is_empty())
+        {
+            report.line(LineTone::Plain, "no backup sets yet");
+        }
         let known = crate::backup::KnownClusters::read(&places.here).unwrap_or_default();
         for CatalogueEntry { set, .. } in &entries {
             if let Some((then, now)) =
@@ -135,7 +141,6 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
 fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
     let mut report = ReportText::default();
     if entries.is_empty() {
-        report.line(LineTone::Plain, "no backup sets yet");
         return report;
     }
     let mut table = TextTable::new([

@@ -425,6 +425,13 @@ impl<W: Write> OperationRenderer<W> {
         let draw_line =
             |tone, line: &str| self.paint(tone, truncate_line(line, columns).trim_end());
         let mut lines = vec![draw_line(LineTone::Strong, &line)];
+        // The end of the activity is the reason for a wait, so it gets a line of its own before it is cut.
+        if width(&line) > columns && size.rows > 4 {
+            lines = vec![
+                draw_line(LineTone::Strong, &format!("{head}  {took}")),
+                draw_line(LineTone::Plain, &format!("  {}", self.activity)),
+            ];
+        }
         if self.step.is_some() && self.summary.first_cause().is_none() {
             let to_come = (1..).zip(&self.planned).skip(self.steps_started);
             // Half of the terminal stays for what has happened.

@@ -105,7 +105,7 @@ fn the_live_line_ticks_within_the_terminal_and_leaves_a_question_alone() {
     run.renderer.tick(at(12), NARROW);
     assert_eq!(
         run.take_text(),
-        "\r\x1b[J[1/2] Prepare  12 s  25% a [9Ab 界界界…\n[2/2] Join\x1b[1A\r"
+        "\r\x1b[J[1/2] Prepare  12 s\n  25% a [9Ab 界界界界界界界界界界界界…\n[2/2] Join\x1b[2A\r"
     );
     run.renderer.pause(true);
     assert_eq!(run.take_text(), "\r\x1b[J");

@@ -43,7 +43,18 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
             "nothing answers at the API endpoint",
         ),
         ("http_proxy: proxy:3128", 5, "`http_proxy` must be a URL"),
-        ("kube_version: 1.33.1", 5, "has no Kubernetes 1.33.1"),
+        ("kube_version: 1.33.1", 5, "one that it has: 1.33.4"),
+        (
+            "{kube_version: '', kube_verison: 1.33.4}",
+            5,
+            "did you mean kube_version?",
+        ),
+        ("node_lables: {a: b}", 5, "did you mean node_labels?"),
+        (
+            "kube_network_plugin: calico",
+            2,
+            "no effect: kube_network_plugin",
+        ),
         (
             "kube_pods_subnet: '10.244.0.0/16,fd00:1::/56'",
             5,
@@ -69,6 +80,11 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
         lab.kopsrun(&PLAN).says(code, &[words]);
     }
     lab.set_variables("{}");
+    let doctor = lab.kopsrun(&["doctor"]);
+    assert!(
+        doctor.stdout.contains("no cluster yet") && !doctor.stdout.contains("recover"),
+        "{doctor}"
+    );
     faults_of_a_machine_are_named(&lab);
     closed_ports_are_opened_as_advised(&lab);
 

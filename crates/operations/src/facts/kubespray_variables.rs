@@ -1,5 +1,6 @@
 //! kubespray's variables in the inventory of a cluster that kopsrun creates. Many have the same names, so people expect all to work.
 
+use super::inventory_names::VARIABLES;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use serde_json::Value as Json;
@@ -7,12 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A line for each that changes a cluster: its name, and `off` if that is its default. `kubespray_variables.sh` writes it.
 const ALL: &str = include_str!("kubespray_variables.txt");
-
-/// Those of them that kopsrun reads.
-const READ: &str = "access_ip additional_no_proxy apiserver_loadbalancer_domain_name cluster_name containerd_registries_mirrors dns_domain \
-    http_proxy https_proxy kube_encrypt_secret_data kube_image_repo kube_pods_subnet kube_service_addresses kube_version \
-    kubeadm_ignore_preflight_errors kubeadm_patches kubelet_cgroup_driver loadbalancer_apiserver nginx_image_repo nginx_image_tag no_proxy \
-    no_proxy_exclude_workers node_labels node_taints supplementary_addresses_in_ssl_keys";
 
 /// Without these the cluster wouldn't start, or would be another one for good: the name, the one value that holds, and the way out.
 const UNSUPPORTED: [(&str, &str, &str); 6] = [
@@ -105,13 +100,13 @@ pub(crate) fn warn_of_unused(site: &ClusterSite, hosts: &[String]) -> Option<Str
 }
 
 /// By name, whether it is off by default.
-fn list_unread() -> BTreeMap<&'static str, bool> {
+pub(super) fn list_unread() -> BTreeMap<&'static str, bool> {
     let lines = ALL.lines().filter(|line| !line.starts_with('#'));
     let mut all = BTreeMap::from_iter(lines.map(|line| {
         line.strip_suffix(" off")
             .map_or((line, false), |name| (name, true))
     }));
-    all.retain(|name, _| !READ.split_whitespace().any(|read| read == *name));
+    all.retain(|name, _| !VARIABLES.split_whitespace().any(|read| read == *name));
     all
 }
 
@@ -160,7 +155,7 @@ mod tests {
             include_str!("../../../../docs/settings.md"),
         ]
         .concat();
-        for name in READ
+        for name in VARIABLES
             .split_whitespace()
             .chain(UNSUPPORTED.map(|entry| entry.0))
         {

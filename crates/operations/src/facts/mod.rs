@@ -15,6 +15,7 @@ pub(crate) mod encryption_faults;
 pub mod etcd;
 pub mod fence;
 pub(crate) mod host;
+pub(crate) mod inventory_names;
 pub mod kubelet;
 pub(crate) mod kubespray_variables;
 pub(crate) mod machine;

@@ -43,18 +43,19 @@ mkdir "$work/lists"
 LC_ALL=C apt-get -qq -c "$work/settings" -o Dir::State::Lists="$work/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
   -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >"$work/said" 2>&1 || grep -m 1 '^E:' "$work/said" || true"#;
 
-/// Asks as the installation will, so the package manager's own proxy and certificates count. Prints `none` if there is no such version.
+/// Asks as the installation will, so the package manager's own proxy and certificates count. Without the version, prints `none` and the others.
 /// A mirror may have its list only compressed: then the version isn't known here.
 const ASK_REPOSITORY: &str = r#"work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ -e /etc/debian_version ]; then
   get() { /usr/lib/apt/apt-helper -o APT::Sandbox::User=root -o Acquire::Retries=0 -o Acquire::http::Timeout=20 download-file "$url/deb/$1" "$work/$1"; }
   get InRelease >/dev/null 2>&1 || get Release >/dev/null || exit
-  ! get Packages >/dev/null 2>&1 || grep -qF "Version: $version-" "$work/Packages" || echo none
+  ! get Packages >/dev/null 2>&1 || grep -qF "Version: $version-" "$work/Packages" ||
+    echo none $(sed -n '/^Package: kubeadm$/,/^$/s/^Version: \([^-]*\).*/\1/p' "$work/Packages")
 else
   found=$(dnf -q --setopt=cachedir="$work" --setopt=system_cachedir="$work" --setopt=timeout=20 --setopt=retries=1 --repofrompath="asked,$url/rpm/" \
-    --repo=asked --setopt=asked.skip_if_unavailable=False --setopt='disable_excludes=all,*' repoquery "kubeadm-$version") || exit
-  [ -n "$found" ] || echo none
+    --repo=asked --setopt=asked.skip_if_unavailable=False --setopt='disable_excludes=all,*' repoquery --qf '%{version}\n' kubeadm) || exit
+  echo "$found" | grep -qxF "$version" || echo none $found
 fi"#;
 
 /// Waits while another program installs packages, as unattended-upgrades does daily. `apt-get update` and downloads would fail at once.
@@ -157,12 +158,23 @@ pub(crate) async fn check_repository(
         version.major, version.minor
     ));
     let script = format!("url={url} version={version}\n{ASK_REPOSITORY}");
-    if ask(site, remote, "`kube_package_repository`", &script).await? == "none" {
+    let answer = ask(site, remote, "`kube_package_repository`", &script).await?;
+    if let Some(others) = answer.strip_prefix("none") {
+        let others = std::collections::BTreeSet::from_iter(
+            others.split_whitespace().filter_map(ReleaseVersion::parse),
+        );
+        let others =
+            Vec::from_iter(others.iter().rev().take(12).map(ToString::to_string)).join(", ");
+        let hint = if others.is_empty() {
+            "check `kube_version`".to_owned()
+        } else {
+            format!("set `kube_version` to one that it has: {others}")
+        };
         return Err(StepFailure::new(format!(
             "{}: `kube_package_repository` has no Kubernetes {version}",
             remote.name
         ))
-        .hint("check `kube_version`"));
+        .hint(hint));
     }
     Ok(())
 }

@@ -17,16 +17,6 @@ pub(crate) const FILES: &str = "kube_control_plane_files";
 pub(crate) const PATCHES: &str = "kubeadm_patches";
 pub(crate) const ENCRYPT: &str = "kube_encrypt_secret_data";
 const KUBELET: &str = "kubelet_configuration";
-/// Nothing else would show that one of these is misspelt.
-const VARIABLES: [&str; 7] = [
-    FILES,
-    PATCHES,
-    ENCRYPT,
-    KUBELET,
-    "kube_addon_manifests",
-    "kube_proxy_configuration",
-    "kubeadm_cluster_configuration",
-];
 /// kubeadm's name for the kubelet as the target of a patch.
 const KUBELET_TARGET: &str = "kubeletconfiguration";
 /// Beginnings of the names that kubeadm has in its directory of certificates.
@@ -90,38 +80,6 @@ pub(crate) fn select_patches(all: &PatchFiles, kind: ComponentKind) -> PatchFile
     let mut own = all.clone();
     own.retain(|path, _| path.starts_with(&prefix));
     own
-}
-
-/// One of its words is. kubespray has hundreds of variables that begin as ours do.
-fn is_misspelling(name: &str, known: &str) -> bool {
-    let mut differing = name
-        .split('_')
-        .zip(known.split('_'))
-        .filter(|(word, meant)| word != meant);
-    name.split('_').count() == known.split('_').count()
-        && (differing.next())
-            .is_some_and(|(word, meant)| !host::suggestions::nearest(meant, [word], 1).is_empty())
-        && differing.next().is_none()
-}
-
-/// # Errors
-/// A variable of the host has nearly the name of one that kopsrun reads.
-pub(crate) fn check_variable_names(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
-    let Ok(all) = site.inventory.vars(host) else {
-        return Ok(());
-    };
-    for name in all.keys().map(|name| &**name) {
-        if let Some(meant) = VARIABLES
-            .into_iter()
-            .find(|known| is_misspelling(name, known))
-        {
-            let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
-            return Err(StepFailure::new(why)
-                .hint(format!("did you mean {meant}?"))
-                .hint("if it is a variable of your own, give it another name"));
-        }
-    }
-    Ok(())
 }
 
 fn read_list(site: &ClusterSite, host: &str, name: &str) -> Result<Vec<Json>, StepFailure> {
@@ -287,30 +245,6 @@ mod tests {
     fn explain<T>(result: Result<T, StepFailure>) -> String {
         let why = result.err().expect("an error");
         format!("{why} {}", why.hints.join(" "))
-    }
-
-    #[test]
-    fn kubesprays_variables_are_no_misspellings() {
-        let is_wrong = |name: &&str| VARIABLES.iter().any(|known| is_misspelling(name, known));
-        assert!(
-            [
-                "kublet_configuration",
-                "kubeadm_patch",
-                "kube_addons_manifests"
-            ]
-            .iter()
-            .all(is_wrong)
-        );
-        assert!(
-            ![
-                "kubeadm_images",
-                "kubeadm_patches_dir",
-                "kube_control_plane_port",
-                "kubeadm_phases"
-            ]
-            .iter()
-            .any(is_wrong)
-        );
     }
 
     #[test]

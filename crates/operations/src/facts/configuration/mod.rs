@@ -152,7 +152,7 @@ impl SettingsDrift {
         discards_edits: bool,
     ) -> Result<Self, StepFailure> {
         for host in hosts {
-            declared::check_variable_names(site, host)?;
+            super::inventory_names::check_variable_names(site, host)?;
         }
         let (mut configured, applied, previous) = tokio::try_join!(
             SettingDocuments::read(kube),

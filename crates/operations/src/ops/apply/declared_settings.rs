@@ -83,6 +83,9 @@ pub(super) async fn read_settings(
             .problems
             .extend(options.is_limited.then(|| why.to_owned()));
     }
+    found
+        .notes
+        .extend(crate::facts::inventory_names::warn_of_other_hosts(site));
     if has_own_packages(site) {
         found
             .notes

@@ -148,14 +148,18 @@ impl Operation for ApplyOptions {
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let spec = ClusterSpec::read(&cx.site)?;
-        let ClusterPresence::Exists { .. } = create::find_cluster(&cx.site).await? else {
+        let mut hosts = spec.hosts();
+        hosts.retain(|host| self.selects(host));
+        // All at once, so that their unknown host keys are one question.
+        let connections =
+            futures::future::join_all(Vec::from_iter(hosts.iter().map(|host| cx.site.host(host))));
+        let (presence, _) = tokio::join!(create::find_cluster(&cx.site), connections);
+        let ClusterPresence::Exists { .. } = presence? else {
             return self
                 .observe_machines(cx, &spec)
                 .await
                 .map(ApplyFindings::Create);
         };
-        let mut hosts = spec.hosts();
-        hosts.retain(|host| self.selects(host));
         change_settings::wait_for_reverts(cx, &hosts).await?;
         let context = ApplyContext {
             kube: node::open(&cx.site).await?,

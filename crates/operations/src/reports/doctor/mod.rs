@@ -17,6 +17,7 @@ use crate::facts::etcd;
 use crate::facts::node::api;
 use crate::facts::template::diff;
 use crate::reports::cluster_status;
+use crate::steps::create::{ClusterPresence, find_cluster};
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::kube::Node;
@@ -173,12 +174,31 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     } else {
         findings.extend(Box::pin(fence::check_devices(site, &[], &hosts)).await);
     }
-    findings.extend(cluster::check_cluster(
-        site,
-        &overview,
-        &certificates,
-        entered,
-    ));
+    let looks_empty = overview.etcd.is_none()
+        && overview.kubernetes.is_none()
+        && site.kubeconfig.is_none()
+        && !control_plane_hosts.is_empty()
+        && hosts.len() == site.inventory.hosts().len()
+        && findings.iter().all(|one| one.what != LAYOUT);
+    if looks_empty && Box::pin(find_cluster(site)).await == Ok(ClusterPresence::Absent) {
+        findings.push(
+            DoctorFinding::new(
+                CLUSTER,
+                "kubernetes",
+                FindingState::Warning,
+                "no cluster yet: the machines are empty",
+            )
+            .advise("to create a new cluster: kopsrun apply")
+            .advise("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET"),
+        );
+    } else {
+        findings.extend(cluster::check_cluster(
+            site,
+            &overview,
+            &certificates,
+            entered,
+        ));
+    }
     if let Some(etcd) = &overview.etcd {
         let hosts: Vec<&str> = seen.iter().map(|(host, _)| host.as_str()).collect();
         let (learner, data) = tokio::join!(

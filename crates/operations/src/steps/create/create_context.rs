@@ -7,7 +7,7 @@ use super::{ClusterSeed, SeedFile};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::configuration::declared::{DeclaredNodeFiles, check_variable_names};
+use crate::facts::configuration::declared::DeclaredNodeFiles;
 use crate::facts::node::{self, api};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::url_host;
@@ -67,7 +67,7 @@ impl PlannedNode {
                     "{host}: `kubeadm_ignore_preflight_errors` must be a list such as [NumCPU]"
                 ))
             })?;
-        check_variable_names(site, host)?;
+
         let files = DeclaredNodeFiles::read(site, spec, host)?;
         Ok(Self {
             remote: site.host(host).await?,

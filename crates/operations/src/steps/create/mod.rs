@@ -19,6 +19,7 @@ pub(crate) use prepare::prepare_machines;
 pub use presence::{ClusterPresence, find_cluster};
 
 use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::inventory_names::check_variable_names;
 use crate::facts::spec::ClusterSpec;
 use crate::steps::readiness::ReadyTimeout;
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
@@ -97,6 +98,9 @@ pub(crate) async fn observe(
     seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
 ) -> Result<CreationFindings, StepFailure> {
+    for host in spec.hosts() {
+        check_variable_names(&cx.site, &host)?;
+    }
     preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
     let states = presence::read_machines(&cx.site).await?;
     let presence = presence::classify(&states)?;

@@ -17,7 +17,9 @@ pub(super) fn check_old_etcd(
         return StepCheck::Done("the data belongs to the new member".to_owned());
     }
     match data {
-        DataDirState::None if !running => StepCheck::Done("no etcd process, no data".to_owned()),
+        DataDirState::None if !running => {
+            StepCheck::Done("no etcd runs, its data directory is clear".to_owned())
+        }
         // It was started a moment ago and hasn't written its log yet.
         DataDirState::None | DataDirState::Unreadable if running && new.is_some() => {
             StepCheck::Done("the new member is starting".to_owned())

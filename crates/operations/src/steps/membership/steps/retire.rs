@@ -34,7 +34,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         inspect_machine::inspect_machine(remote, &member_change.template_member.service).await?;
     Ok(match look.data() {
         DataDirState::None if !look.running => {
-            StepCheck::Done("no etcd process, no data".to_owned())
+            StepCheck::Done("no etcd runs, its data directory is clear".to_owned())
         }
         DataDirState::Of(identity)
             if member_change

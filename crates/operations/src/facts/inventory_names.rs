@@ -1,0 +1,93 @@
+//! Misspelt variables and groups. Either would be ignored in silence, and a default may last for the life of the cluster.
+
+use super::kubespray_variables;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups};
+use host::suggestions::nearest;
+use std::collections::BTreeSet;
+
+/// The variables that describe a cluster.
+pub(super) const VARIABLES: &str = "access_ip additional_no_proxy apiserver_loadbalancer_domain_name cluster_name containerd_registries_mirrors dns_domain http_proxy \
+    https_proxy kube_addon_manifests kube_bundle kube_control_plane_files kube_encrypt_secret_data kube_image_repo \
+    kube_network_manifest kube_package_repository kube_pods_subnet kube_proxy_configuration kube_service_addresses kube_version \
+    kubeadm_cluster_configuration kubeadm_ignore_preflight_errors kubeadm_patches kubelet_cgroup_driver kubelet_configuration \
+    loadbalancer_apiserver nginx_image_repo nginx_image_tag no_proxy no_proxy_exclude_workers node_labels node_taints \
+    supplementary_addresses_in_ssl_keys";
+
+/// One word differs a little: kubespray has hundreds of variables that begin as ours do. Short words are all near each other.
+fn is_misspelling(name: &str, known: &str) -> bool {
+    let mut differing = name
+        .split('_')
+        .zip(known.split('_'))
+        .filter(|(word, meant)| word != meant);
+    if name.split('_').count() != known.split('_').count() {
+        return name
+            .split('_')
+            .flat_map(str::chars)
+            .eq(known.split('_').flat_map(str::chars))
+            && !name.starts_with('_');
+    }
+    let first = differing.next();
+    differing.next().is_none()
+        && first
+            .is_some_and(|(word, meant)| meant.len() > 3 && !nearest(meant, [word], 1).is_empty())
+}
+
+fn find_meant(name: &str) -> Option<&'static str> {
+    let meant = VARIABLES
+        .split(' ')
+        .find(|known| is_misspelling(name, known))?;
+    let is_known = VARIABLES.split(' ').any(|known| known == name)
+        || kubespray_variables::list_unread().contains_key(name);
+    (!is_known).then_some(meant)
+}
+
+/// # Errors
+/// A variable of the host has nearly the name of one that kopsrun reads.
+pub(crate) fn check_variable_names(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
+    let Ok(all) = site.inventory.vars(host) else {
+        return Ok(());
+    };
+    for name in all.keys().map(|name| &**name) {
+        if let Some(meant) = find_meant(name) {
+            let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
+            return Err(StepFailure::new(why)
+                .hint(format!("did you mean {meant}?"))
+                .hint("if it is a variable of your own, give it another name"));
+        }
+    }
+    Ok(())
+}
+
+/// A note that names the hosts which are in none of the cluster's groups.
+pub(crate) fn warn_of_other_hosts(site: &ClusterSite) -> Option<String> {
+    let members = BTreeSet::from_iter([groups::servers(site), groups::workers(site)].concat());
+    let mut others = Vec::from_iter(site.inventory.hosts().iter().map(ToString::to_string));
+    // kubespray's name for its jump host.
+    others.retain(|host| !members.contains(host) && host != "bastion");
+    let reason = "left out: not in the group kube_control_plane, etcd or kube_node".to_owned();
+    (!others.is_empty()).then(|| {
+        kopsrun_cluster::common_cause::CommonCause {
+            hosts: others,
+            reason,
+        }
+        .to_string()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_misspellings_are_refused() {
+        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubeversion";
+        for name in wrong.split(' ') {
+            assert!(find_meant(name).is_some(), "{name}");
+        }
+        let others = "kubeadm_images kubeadm_patches_dir kube_control_plane_port kubeadm_phases go_proxy _kube_version";
+        for name in others.split(' ').chain(VARIABLES.split(' ')) {
+            assert_eq!(find_meant(name), None, "{name}");
+        }
+    }
+}
