@@ -17,7 +17,7 @@ STATIC := $(shell uname -m)-unknown-linux-musl
 TEST_LABS := test-$(shell stat -c %i .)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup builders build programs release agents static deb book lab lab-built test test-full test-long chaos hostile root demo-build demo cast runbook lint bench clean-lab
+.PHONY: help setup builders build programs release agents static dist book lab lab-built test test-full test-long chaos hostile root demo-build demo cast runbook lint bench clean-lab
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*  ## /\1|/p' Makefile | while IFS='|' read -r name text; do printf '  make %-10s %s\n' "$$name" "$$text"; done
@@ -53,12 +53,20 @@ agents: builders  ## the agents for x86_64 and ARM hosts, on an x86_64 machine: 
 static: builders  ## the same without any library, for containers and other distributions: target/*-linux-musl/release/kopsrun
 	@command -v musl-gcc >/dev/null || { echo 'make static needs musl-gcc: apt-get install musl-tools'; exit 1; }
 	rustup target add $(STATIC)
-	mkdir -p $(TARGET) && cc -shared -fPIC -o $(TARGET)/steady.so packaging/steady.c
 	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null || echo 0) CARGO_PROFILE_RELEASE_STRIP=symbols \
 	RUSTC_WRAPPER=$(CURDIR)/packaging/rustc cargo build --release --locked --target $(STATIC)
 
-deb: release  ## a Debian package of the release, with manual pages and completions
-	@packaging/deb
+dist: export KOPSRUN_AGENT_X86_64 = $(TARGET)/agent/kopsrun-agent-x86_64.packed
+dist: export KOPSRUN_AGENT_AARCH64 = $(TARGET)/agent/kopsrun-agent-aarch64.packed
+dist: export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER = aarch64-linux-gnu-gcc
+dist:  ## the Linux files of a release, for x86_64 and ARM: target/dist
+	@hash musl-gcc aarch64-linux-musl-gcc aarch64-linux-gnu-gcc rpmbuild || { echo 'make dist needs: dpkg --add-architecture arm64 && apt-get update && apt-get install musl-tools musl-dev:arm64 gcc-aarch64-linux-gnu rpm'; exit 1; }
+	rm -rf $(TARGET)/dist
+	$(MAKE) agents
+	for cpu in x86_64 aarch64; do $(MAKE) static STATIC=$$cpu-unknown-linux-musl; done
+	packaging/dist $(TARGET)/dist $(TARGET)/{x86_64,aarch64}-unknown-linux-musl/release/kopsrun
+	packaging/bill $(TARGET)/dist
+	cd $(TARGET)/dist && sha256sum -- * >SHA256SUMS
 
 book: setup build  ## docs/ as a book, with a generated reference: target/book/index.html
 	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun util man --markdown --to docs/reference

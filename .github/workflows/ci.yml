@@ -1,4 +1,4 @@
-# Every change: the tests of `make test`, then the linters. See docs/contributing.md.
+# Every change: the tests of `make test`, then the linters. See CONTRIBUTING.md.
 name: ci
 on:
   push:

@@ -1,4 +1,4 @@
-# Every night: each scenario once, and the matrices in shards. See docs/contributing.md.
+# Every night: each scenario once, and the matrices in shards. See CONTRIBUTING.md.
 name: nightly
 on:
   schedule:

@@ -1,4 +1,4 @@
-# A tag makes a release: archives for Linux and macOS, Debian packages, a container image, a Homebrew formula, checksums, a bill of
+# A tag makes a release: archives for Linux and macOS, debs, rpms, a Helm chart, a container image, a Homebrew formula, checksums, a bill of
 # materials, and a signed record of their origin (https://docs.github.com/actions/security-for-github-actions/using-artifact-attestations).
 # Started by hand, the workflow builds all of it and publishes nothing.
 name: release
@@ -51,7 +51,6 @@ jobs:
       run: |
         sudo apt-get update && sudo apt-get install -y musl-tools protobuf-compiler libprotobuf-dev
         make static
-        packaging/deb "$PROGRAM" dist
     - if: runner.os == 'macOS'
       run: |
         brew install protobuf
@@ -62,9 +61,6 @@ jobs:
         "$PROGRAM" exec all -i localhost, -c local -m command -a "grep -x works $RUNNER_TEMP/smoke"
     - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
       with: {name: '${{ matrix.target }}', path: '${{ env.PROGRAM }}', if-no-files-found: error}
-    - if: runner.os == 'Linux'
-      uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
-      with: {name: 'dist-deb-${{ matrix.target }}', path: dist, if-no-files-found: error}
 
   package:
     needs: build
@@ -76,7 +72,9 @@ jobs:
     - run: |
         SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
         export SOURCE_DATE_EPOCH
-        for folder in programs/*; do packaging/tarball "$folder/kopsrun" "${folder##*/}" dist; done
+        chmod +x programs/*/kopsrun
+        packaging/dist dist programs/{x86_64,aarch64}-unknown-linux-musl/kopsrun
+        for folder in programs/*-darwin; do packaging/tarball "$folder/kopsrun" "${folder##*/}" dist; done
         packaging/formula dist >dist/kopsrun.rb
         packaging/image dist
     - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
@@ -86,9 +84,9 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
     - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
-    - run: cargo install --locked cargo-cyclonedx@0.5.10 && cargo cyclonedx --format json
+    - run: packaging/bill dist
     - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
-      with: {name: bill, path: kopsrun.cdx.json, if-no-files-found: error}
+      with: {name: bill, path: dist/kopsrun.cdx.json, if-no-files-found: error}
 
   advisories:
     runs-on: ubuntu-24.04
@@ -112,10 +110,10 @@ jobs:
     - run: |
         mkdir dist
         for cpu in x86_64 aarch64; do
-          cp "artifacts/dist-agents/kopsrun-agent-$cpu.packed" "artifacts/dist-deb-$cpu-unknown-linux-musl"/kopsrun_*.deb dist/
+          cp "artifacts/dist-agents/kopsrun-agent-$cpu.packed" dist/
           cp artifacts/dist-packages/kopsrun-"$cpu"-{unknown-linux-musl,apple-darwin}.tar.gz dist/
         done
-        cp artifacts/dist-packages/{kopsrun.rb,kopsrun-image.tar} artifacts/bill/kopsrun.cdx.json dist/
+        cp artifacts/dist-packages/{kopsrun.rb,kopsrun-image.tar,kopsrun_*.deb,kopsrun-*.rpm,kopsrun-heal-*.tgz,Containerfile} artifacts/bill/kopsrun.cdx.json dist/
         cd dist && sha256sum -- * >SHA256SUMS
     - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a  # v3
       with: {subject-path: 'dist/*'}

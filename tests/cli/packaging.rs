@@ -52,3 +52,14 @@ fn binstall_and_homebrew_find_the_archives_of_the_workflow() {
         assert_eq!(String::from_utf8_lossy(&ran.stdout).trim(), target);
     }
 }
+
+#[test]
+fn the_address_of_the_repository_is_one_setting() {
+    let name = env!("CARGO_PKG_REPOSITORY").trim_start_matches("https://");
+    let found = Command::new("git")
+        .args(["grep", "-lF", name])
+        .current_dir(ROOT)
+        .output()
+        .expect("git");
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "Cargo.toml\n");
+}

@@ -13,13 +13,14 @@ runs:
   - shell: bash
     env:
       GH_TOKEN: ${{ github.token }}
+      REPOSITORY: ${{ github.action_repository }}
       VERSION: ${{ inputs.version }}
     run: |
       tag=$VERSION
       [ "$tag" != latest ] || tag=
-      gh release download $tag --repo kopsrun/kopsrun --pattern "kopsrun-$(uname -m)-unknown-linux-musl.tar.gz" --dir "$RUNNER_TEMP" --clobber
+      gh release download $tag --repo "$REPOSITORY" --pattern "kopsrun-$(uname -m)-unknown-linux-musl.tar.gz" --dir "$RUNNER_TEMP" --clobber
       # Made by the release of this very repository, and by nobody else.
-      gh attestation verify "$RUNNER_TEMP/kopsrun-$(uname -m)-unknown-linux-musl.tar.gz" --repo kopsrun/kopsrun
+      gh attestation verify "$RUNNER_TEMP/kopsrun-$(uname -m)-unknown-linux-musl.tar.gz" --repo "$REPOSITORY"
       tar -C "$RUNNER_TEMP" -xzf "$RUNNER_TEMP/kopsrun-$(uname -m)-unknown-linux-musl.tar.gz"
   # Warnings don't hide the findings: they are shown first.
   - id: lint
