@@ -12,7 +12,7 @@
 #   tag manifest  apply it, wait for its workloads, and roll those back that don't become ready
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
-# To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/step-files.md).
+# To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/playbooks.md).
 - name: Change the settings of a node
   # Played by hand, its tags would run all at once, on all hosts, and without any check.
   hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun apply') }}"

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) struct ShardArgs {
     /// Run only shard I of N (counted from 0)
     ///
-    /// The hosts are split into N shards. N processes with the same command form one run. See docs/scale.md.
+    /// The hosts are split into N shards. N processes with the same command form one run. See docs/playbooks.md.
     #[arg(help_heading = "Sharding", long, value_name = "I/N", value_parser = parse_shard, requires = "shard_etcd")]
     shard: Option<(u32, u32)>,
     /// etcd endpoints that coordinate the shards

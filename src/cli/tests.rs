@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// Commands in a text: in its examples, and between backticks.
-fn commands(text: &str, is_page: bool) -> Vec<String> {
+fn commands(text: &str, is_page: bool, program: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2);
     let mut fenced = !is_page;
     let examples = text.lines().filter(|line| {
@@ -16,7 +16,7 @@ fn commands(text: &str, is_page: bool) -> Vec<String> {
     });
     let examples = examples.map(|line| line.trim_start().trim_start_matches("$ "));
     let all = quoted.chain(examples).map(|part| part.replace('\n', " "));
-    let mut commands: Vec<String> = all.filter(|part| part.starts_with("kopsrun ")).collect();
+    let mut commands: Vec<String> = all.filter(|part| part.starts_with(program)).collect();
     // What follows tells about the command, or takes what it prints.
     for command in &mut commands {
         let ends = ["  ", " # ", " | ", " >", " && ", "; ", " &", "…", "..."];
@@ -25,6 +25,19 @@ fn commands(text: &str, is_page: bool) -> Vec<String> {
     }
     commands.retain(|command| !command.starts_with("kopsrun COMMAND"));
     commands
+}
+
+/// Targets of the Makefile, and the project's scripts.
+fn find_missing_scripts(root: &Path, text: &str) -> Vec<String> {
+    let all = ["make ", "benches/", "lab/lab ", ".ci/", "packaging/"]
+        .map(|program| commands(text, true, program));
+    let mut all = all.concat();
+    all.retain(|command| match command.split(' ').collect::<Vec<_>>()[..] {
+        ["make", target, ..] => !include_str!("../../Makefile").contains(&format!("\n{target}:")),
+        [script, ..] => !root.join(script).exists(),
+        [] => false,
+    });
+    all
 }
 
 fn helps(command: &clap::Command, found: &mut Vec<(String, String)>) {
@@ -37,9 +50,15 @@ fn helps(command: &clap::Command, found: &mut Vec<(String, String)>) {
 fn commands_of_the_documentation_are_understood() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let pages = fs::read_dir(root.join("docs")).expect("docs").flatten();
-    let pages = pages
-        .map(|page| page.path())
-        .chain([root.join("README.md"), root.join("ARCHITECTURE.md")]);
+    let pages = pages.map(|page| page.path()).chain(
+        [
+            "README.md",
+            "ARCHITECTURE.md",
+            "CONTRIBUTING.md",
+            "lab/README.md",
+        ]
+        .map(|name| root.join(name)),
+    );
     let pages = pages.filter(|page| page.extension().is_some_and(|kind| kind == "md"));
     let mut texts: Vec<(String, String)> = pages
         .map(|page| {
@@ -52,7 +71,12 @@ fn commands_of_the_documentation_are_understood() {
     helps(&grammar(), &mut texts);
     let (mut wrong, mut count) = (Vec::new(), 0);
     for (place, text) in &texts {
-        for command in commands(text, place.ends_with(".md")) {
+        wrong.extend(
+            find_missing_scripts(root, text)
+                .iter()
+                .map(|command| format!("{place}: {command}: not found")),
+        );
+        for command in commands(text, place.ends_with(".md"), "kopsrun ") {
             // A quote that is closed on the next line.
             let Ok(words) = host::words::split(&command) else {
                 continue;

@@ -29,7 +29,7 @@ Examples:
 Plays use cached facts if you set fact_caching = jsonfile in ansible.cfg, or
 ANSIBLE_CACHE_PLUGIN=jsonfile. This also works for hosts that are down or
 excluded by --limit. With fact_caching = etcd, all users of that etcd share the
-facts (see docs/facts.md).";
+facts (see docs/modules.md).";
 
 /// Gather, show or clear cached host facts
 #[derive(Debug, Args)]

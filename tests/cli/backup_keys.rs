@@ -85,6 +85,24 @@ impl ControllerHome {
 }
 
 #[test]
+fn a_set_of_the_first_version_is_opened() {
+    let home = ControllerHome::new();
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/stored/backups");
+    assert_eq!(
+        home.output(Command::new("cp").args(["-r", sample]), "old")
+            .0,
+        Some(0)
+    );
+    let options = "--backups-dir old/sets --identity old/identity.txt";
+    home.says(&format!("backup verify {options}"), 0, "");
+    home.says(
+        &format!("backup cat latest /greeting --raw {options}"),
+        0,
+        "hello",
+    );
+}
+
+#[test]
 fn without_a_terminal_a_key_is_made_once_and_never_replaced() {
     let home = ControllerHome::new();
     let first = home.says(IMPORT, 0, "NEW BACKUP KEY");

@@ -139,7 +139,15 @@ fn links_of_the_documentation_lead_somewhere() {
     let docs = fs::read_dir(root().join("docs")).expect("a directory");
     let docs = docs.map(|entry| entry.expect("an entry").path());
     let pages = docs.filter(|path| path.extension().is_some_and(|end| end == "md"));
-    let top = ["README.md", "ARCHITECTURE.md", "lab/README.md"];
+    let top = [
+        "README.md",
+        "ARCHITECTURE.md",
+        "lab/README.md",
+        "CONTRIBUTING.md",
+        "CHANGELOG.md",
+        "SECURITY.md",
+        "STYLE.md",
+    ];
     let mut dead = Vec::new();
     for page in pages.chain(top.map(|name| root().join(name))) {
         let text = fs::read_to_string(&page).expect("readable");

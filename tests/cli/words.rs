@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-const PLACES: &str = "src crates docs playbooks roles inventory.example README.md ARCHITECTURE.md CHANGELOG.md STYLE.md lab/README.md \
+const PLACES: &str = "src crates docs playbooks roles inventory.example README.md CONTRIBUTING.md ARCHITECTURE.md CHANGELOG.md STYLE.md lab/README.md \
     vagrant/README.md tests/vectors/help.snap tests/vectors/messages.snap";
 /// The glossary itself, and what the program makes.
 const EXEMPT: &[&str] = &["glossary.md", "reference"];

@@ -59,6 +59,7 @@ mod serve;
 mod settings;
 mod shards;
 mod snapshot;
+mod stable_output;
 mod static_pods;
 mod systems;
 mod tutorial;

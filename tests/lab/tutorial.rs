@@ -5,6 +5,8 @@
     reason = "programs are looked for where the environment says"
 )]
 
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES};
 use crate::machines::{TestLab, finish};
 use fancy_regex::Regex;
 use std::fs;
@@ -166,6 +168,117 @@ fn a_stranger_installs_the_package_and_follows_the_tutorial() {
                 );
             }
         }
+    }
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_dead_node_of_kubespray_is_replaced_as_its_page_says() {
+    let hosts = &NODES[..5];
+    let mut cluster = KubeCluster::of_lab(TestLab::with(
+        "dead-node",
+        &format!("kubespray-{NEW}"),
+        hosts,
+    ));
+    cluster.0.run(&["kill", "node3"]);
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/dead-node.md"))
+        .expect("a page");
+    let (before, after) = page.split_once("## 3. Get a machine").expect("a chapter");
+    let follow = |lab: &TestLab, text: &str| {
+        for TutorialCommand { command, printed } in typed(text) {
+            let words = host::words::split(&command).expect("a command");
+            let ran = lab.bare(&Vec::from_iter(words[1..].iter().map(String::as_str)));
+            assert!(
+                fits(&printed, &ran.stdout),
+                "{command}: {ran}\nthe book has {printed:#?}"
+            );
+        }
+    };
+    follow(&cluster.0, before);
+    cluster.0.start_newer_machine("node3");
+    follow(&cluster.0, after);
+    ClusterCheck::new(&cluster, &PLANES, hosts)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("the page");
+    crate::stable_output::compare_with_samples(&cluster.0);
+}
+
+/// `KOPSRUN_DIST=target/dist` takes the files of `make dist`. Otherwise the same script packs the program under test.
+#[test]
+#[ignore = "make test-full"]
+fn each_package_replaces_a_member_from_an_empty_controller() {
+    let mut lab = TestLab::with_etcd("packages-of-release", "35");
+    let program = Path::new(env!("CARGO_BIN_EXE_kopsrun"));
+    let release = std::env::var_os("KOPSRUN_DIST").map(PathBuf::from);
+    let dist = release.clone().unwrap_or_else(|| lab.home().join("dist"));
+    if release.is_none() {
+        let mut packaging = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/dist"));
+        finish(
+            packaging
+                .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
+                .arg(&dist)
+                .arg(program),
+        )
+        .says(0, &[]);
+    }
+    lab.etcdctl("node1", &["put", "greeting", "hello"]);
+    let version = env!("CARGO_PKG_VERSION");
+    for (system, file, install) in [
+        (
+            "debian13",
+            "kopsrun-x86_64-unknown-linux-musl.tar.gz".to_owned(),
+            "tar -C /usr/local/bin -xzf",
+        ),
+        (
+            "debian13",
+            format!("kopsrun_{version}_amd64.deb"),
+            "dpkg --install",
+        ),
+        (
+            "dnf4",
+            format!("kopsrun-{version}-1.x86_64.rpm"),
+            "rpm --install",
+        ),
+    ] {
+        lab.start_machine(system, "node9");
+        lab.write_inventory();
+        let disk = lab.disk("node9");
+        let copy = |from: &Path, to: &str| fs::copy(from, disk.join(to)).expect("copied");
+        copy(&dist.join(&file), "root/package");
+        if release.is_none() {
+            // Only a release build has its agent inside.
+            copy(
+                &program.with_file_name("kopsrun-agent-x86_64"),
+                "usr/local/bin/kopsrun-agent-x86_64",
+            );
+        }
+        let inventory = fs::read_to_string(lab.inventory()).expect("an inventory");
+        let key = inventory
+            .lines()
+            .find_map(|line| line.split_once("private_key_file: "))
+            .expect("a key")
+            .1;
+        copy(Path::new(key), "root/.ssh/id_ed25519");
+        copy(&lab.known_hosts(), "root/.ssh/known_hosts");
+        let lines = Vec::from_iter(
+            inventory
+                .lines()
+                .filter(|line| !line.contains("ansible_ssh_")),
+        );
+        fs::write(disk.join("root/inventory.yml"), lines.join("\n")).expect("written");
+        lab.sh("node9", &format!("{install} package"));
+        lab.run(&["replace", "node3"]);
+        lab.run(&[
+            "ssh",
+            "node9",
+            "kopsrun replace-node node3 --accept-new-host-key node3 --yes",
+        ]);
+        assert_eq!(
+            lab.etcdctl("node3", &["get", "greeting", "--print-value-only"])
+                .trim(),
+            "hello",
+            "{file}"
+        );
     }
 }
 

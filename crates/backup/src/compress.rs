@@ -1,7 +1,7 @@
 //! Compresses a set's files with zstd, optionally encrypts them with age, and reverses both. All of it is streamed.
 use super::encryption::{decrypting_reader, encryptor};
 use crate::PublicKey;
-use age::Recipient;
+use age::{Recipient, x25519};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -95,7 +95,12 @@ impl BackupCache {
         let mut last = self.0.lock().await;
         let (places, began) = (&site.places(), SystemTime::now());
         // A set that was just taken is shown at once.
-        let changed = site.backups.metadata().and_then(|dir| dir.modified()).ok();
+        let changed = site
+            .backups
+            .path
+            .metadata()
+            .and_then(|dir| dir.modified())
+            .ok();
         if let Some((at, found)) = &*last
             && !places.stores.is_empty()
             && at.elapsed().is_ok_and(|age| age < FRESH)

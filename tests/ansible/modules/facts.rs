@@ -1,5 +1,5 @@
 //! Facts, compared key by key with those that Ansible's `setup` finds on the same machine. What may differ stands in
-//! docs/facts.md, with the reason.
+//! docs/modules.md, with the reason.
 
 use crate::oracle;
 use serde_json::{Map, Value, json};
@@ -90,7 +90,7 @@ fn facts_are_ansibles_but_for_those_that_are_documented() {
         .filter(|name| !theirs.contains_key(*name) && !may_differ.contains(*name));
     wrong.extend(more.map(|name| format!("{name}: only kopsrun has it")));
     let there = absent.iter().filter(|name| ours.contains_key(*name));
-    wrong.extend(there.map(|name| format!("{name}: docs/facts.md says that it isn't there")));
+    wrong.extend(there.map(|name| format!("{name}: docs/modules.md says that it isn't there")));
     let needed = NEEDED
         .iter()
         .filter(|name| may_differ.contains(&format!("ansible_{name}")));
@@ -200,11 +200,15 @@ fn sorted(value: &Value) -> Value {
     }
 }
 
-/// The facts of the table of docs/facts.md, and those of them that aren't there.
+/// The facts of the table of docs/modules.md, and those of them that aren't there.
 fn documented() -> (BTreeSet<String>, BTreeSet<String>) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/facts.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/modules.md");
     let text = fs::read_to_string(path).expect("text");
     let (mut all, mut absent) = (BTreeSet::new(), BTreeSet::new());
+    let mut chapters = text.split("\n## ");
+    let text = chapters
+        .find(|text| text.starts_with("Facts"))
+        .expect("a chapter");
     for row in text.lines().filter(|line| line.starts_with("| `")) {
         let columns: Vec<&str> = row.split('|').map(str::trim).collect();
         let names = columns[1]
@@ -216,6 +220,6 @@ fn documented() -> (BTreeSet<String>, BTreeSet<String>) {
         }
         all.extend(names);
     }
-    assert!(!all.is_empty(), "docs/facts.md has a table");
+    assert!(!all.is_empty(), "docs/modules.md has a table");
     (all, absent)
 }

@@ -14,7 +14,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from tests/lab/quirks/table.rs. -->
 
-Look up how your etcd is set up. Each row is a real cluster in the [lab](contributing.md), and `make test-long` runs each operation on it.
+Look up how your etcd is set up. Each row is a real cluster in the [lab](../lab/README.md), and `make test-long` runs each operation on it.
 
 - **works**: the command succeeds. Afterwards every member serves the right data from the right place, under its old name and URLs.
 - **refused**: the plan stops and names the cause. Nothing is changed.

@@ -4,7 +4,7 @@ use super::report::{OperationReport, OperationStop};
 use super::{OperationPlan, RunContext, StepsEnd};
 use kopsrun_journal::FileLock;
 
-/// Implemented by an operation's options: what the operator asked for. docs/contributing.md walks through a small one.
+/// Implemented by an operation's options: what the operator asked for. CONTRIBUTING.md walks through a small one.
 ///
 /// To resume is to do the same again: `observe` reads the live cluster, and steps that are done are skipped.
 pub(crate) trait Operation {

@@ -321,6 +321,22 @@ mod tests {
     }
 
     #[test]
+    fn each_variable_of_the_first_version_has_an_effect() {
+        let sample = include_str!("../../../../tests/vectors/stored/variables.json");
+        let all: Json = serde_json::from_str(sample).expect("JSON");
+        let whole = ClusterSpec::from_variables(&all).expect("a spec");
+        for name in all.as_object().expect("variables").keys() {
+            let mut others = all.clone();
+            others[name].take();
+            assert_ne!(
+                ClusterSpec::from_variables(&others).expect("a spec"),
+                whole,
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
     fn a_wrong_value_is_refused_by_its_name() {
         for (name, value) in [
             ("kube_version", json!(1.35)),
