@@ -362,6 +362,7 @@ mod tests {
             taints: Vec::new(),
         };
         let kubernetes = KubernetesOverview {
+            client: None,
             version: "v1.34.3".to_owned(),
             through: None,
             nodes: (0..5000).map(node).collect(),

@@ -6,7 +6,6 @@ use kopsrun_cluster::kube::KubeClient;
 use kopsrun_healing::state_store::{HealingStateStore, HealingStatus};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::facts::certs::list_certs::CertificateListing;
-use kopsrun_operations::facts::node;
 use kopsrun_operations::reports::cluster_status::{self, ClusterOverview};
 use serde::Serialize;
 use std::sync::Arc;
@@ -83,16 +82,12 @@ impl ClusterCache {
         is_outdated
     }
 
-    async fn read_healing(&self) -> (Option<KubeClient>, Result<HealingStatus, String>) {
-        let kube = match node::open(&self.site).await {
-            Ok(kube) => kube,
-            Err(why) => return (None, Err(why.message)),
-        };
+    async fn read_healing(&self, kube: Option<KubeClient>) -> Result<HealingStatus, String> {
         let healing_store = HealingStateStore {
-            kube: kube.clone(),
+            kube: kube.ok_or("the API server does not answer")?,
             namespace: self.namespace.clone(),
         };
-        (Some(kube), healing_store.fleet().await)
+        healing_store.fleet().await
     }
 
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
@@ -100,14 +95,17 @@ impl ClusterCache {
         let looking = async {
             loop {
                 let begin = Instant::now();
-                let ((kube, healing), (overview, certificates)) = tokio::join!(
-                    self.read_healing(),
-                    cluster_status::with_certificates(
-                        &self.site,
-                        &workers,
-                        cluster_status::WORKER_LIMIT
-                    )
-                );
+                let (overview, certificates) = cluster_status::with_certificates(
+                    &self.site,
+                    &workers,
+                    cluster_status::WORKER_LIMIT,
+                )
+                .await;
+                let kube = overview
+                    .kubernetes
+                    .as_ref()
+                    .and_then(|seen| seen.client.clone());
+                let healing = self.read_healing(kube.clone()).await;
                 let (healing, healing_hidden) = match healing {
                     Ok(fleet) => (Some(fleet), None),
                     Err(why) => (None, Some(why)),

@@ -254,6 +254,7 @@ impl RunDetails {
             }
             RunEvent::HostResult {
                 host,
+                task,
                 status,
                 item,
                 message,
@@ -267,7 +268,7 @@ impl RunDetails {
                     message: message.clone(),
                     hints: hints.clone(),
                 };
-                self.task().count(reported);
+                self.find_task(task).count(reported);
             }
             RunEvent::Stats { hosts, .. } => {
                 for (host, counts) in hosts {
@@ -333,15 +334,21 @@ impl RunDetails {
         &mut self.plays[last]
     }
 
-    fn task(&mut self) -> &mut TaskDetails {
-        // Not of the latest step: where steps run together, another one may have begun since the task did.
-        if self.plays.last().is_none_or(|play| play.tasks.is_empty()) {
-            self.play().tasks.push(TaskDetails::default());
-        }
-        let last = self.plays.len() - 1;
-        let play = &mut self.plays[last];
-        let last = play.tasks.len() - 1;
-        &mut play.tasks[last]
+    /// In an operation, hosts run different tasks at once, and a change that kopsrun makes itself has only a result.
+    fn find_task(&mut self, name: &str) -> &mut TaskDetails {
+        let play = self.play();
+        let known = play
+            .tasks
+            .iter()
+            .rposition(|task| play.step.is_none() || task.name.ends_with(name));
+        let index = known.unwrap_or_else(|| {
+            play.tasks.push(TaskDetails {
+                name: name.to_owned(),
+                ..TaskDetails::default()
+            });
+            play.tasks.len() - 1
+        });
+        &mut play.tasks[index]
     }
 }
 
@@ -405,6 +412,9 @@ mod tests {
             {"event":"step_started","step":"cordon","title":"Cordon"}
             {"event":"step_succeeded","step":"cordon","outcome":"done","duration":0.5}
             {"event":"step_started","step":"delete","title":"Delete"}
+            {"event":"task_started","name":"Stop the kubelet"}
+            {"event":"host_result","host":"node4","task":"Remove a file","status":"changed","duration":0.1}
+            {"event":"host_result","host":"node4","task":"Stop the kubelet","status":"ok","duration":0.1}
             {"event":"step_failed","step":"delete","message":"it came back","hints":["stop it"],"duration":1.5}
             {"event":"run_finished","end":"stuck","exit_code":3,"message":"stuck","next":["kopsrun resume"]}"#;
         let (run, records) = read_finished_run(meta, lines, RunEnd::Stuck);
@@ -415,6 +425,11 @@ mod tests {
             ..run
         };
         assert_eq!(from_events(&just_before, &records).run.state, "stuck");
+        let PlayDetails { step, tasks, .. } = &details.plays[0];
+        assert_eq!(
+            (step.as_deref(), tasks[0].ok, tasks[1].changed),
+            (Some("delete"), 1, 1)
+        );
         let plan = details.plan.expect("a plan");
         let states: Vec<&str> = plan.steps.iter().map(|step| step.state).collect();
         assert_eq!(states, ["done", "failed"]);

@@ -161,7 +161,8 @@ fn daemon_for_people(cluster: &KubeCluster, backups: usize) -> (ServeDaemon<'_>,
     lab.write(&format!("{PORT}.yml"), &settings);
     let daemon = first(cluster, &tokens);
     daemon.run_now("greeting");
-    for _ in 0..backups {
+    for number in 0..backups {
+        cluster.kubectl(&["create", "configmap", &format!("before-backup-{number}")]);
         daemon.run_now("backup");
     }
     (daemon, tokens)
@@ -251,8 +252,8 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
 #[test]
 #[ignore = "make test-full"]
 fn the_keyboard_restores_objects_rotates_and_fences() {
-    let hosts = ["node1", "node4"];
-    let cluster = KubeCluster::of_kubeadm("keyboard", NEW, &hosts);
+    let hosts = &NODES[..4];
+    let cluster = KubeCluster::of_kubeadm("keyboard", NEW, hosts);
     let lab = &cluster.0;
     let emulators = BmcEmulators::start(&cluster);
     emulators.declare_redfish(lab, "node4", "node4");
@@ -266,7 +267,6 @@ fn the_keyboard_restores_objects_rotates_and_fences() {
         "8620.yml",
         &format!("serve:\n  people:\n  {operator}\n  {viewer}\n"),
     );
-    lab.succeed(&["backup", "create"]);
     let tokens = json!({ "alice": alice, "bob": bob });
     let daemon = first(&cluster, &tokens);
     cluster.kubectl(&["create", "configmap", "prices", "--from-literal=tea=3"]);
@@ -283,7 +283,7 @@ fn the_keyboard_restores_objects_rotates_and_fences() {
     cluster.reload_credentials();
     browse(&daemon, &tokens, "with a BMC").says(0, &[]);
     daemon.kill();
-    ClusterCheck::new(&cluster, &hosts[..1], &hosts).assert_healthy("work in the browser");
+    ClusterCheck::new(&cluster, &PLANES, hosts).assert_healthy("work in the browser");
 }
 
 /// Between the plan and the click, yet another machine takes the address: it must not get in.

@@ -25,13 +25,14 @@ use kopsrun_cluster::kube::{
 use kopsrun_journal::{EventRecord, RunEnd, RunEvent, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// A dead worker must not hold up the overview. The state of its node says enough.
 pub const WORKER_LIMIT: Duration = Duration::from_secs(5);
 /// A backup older than this is reported as old.
 const OLD: SignedDuration = SignedDuration::from_hours(26);
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct ClusterOverview {
     pub kubernetes: Option<KubernetesOverview>,
     pub etcd: Option<EtcdStatus>,
@@ -58,11 +59,14 @@ pub struct ClusterOverview {
     pub advice: Vec<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub struct KubernetesOverview {
     pub version: String,
     pub through: Option<String>,
     pub nodes: Vec<NodeLine>,
+    /// The connection through which this was read.
+    #[serde(skip)]
+    pub client: Option<KubeClient>,
 }
 
 /// One node.
@@ -129,11 +133,23 @@ pub async fn with_certificates(
 ) -> (ClusterOverview, CertificateListing) {
     let limits = ExpiryLimits::warn_within(SOON);
     let control_plane_hosts = servers(site);
+    let etcd_down = Notify::new();
+    let of_etcd = async {
+        let (meant, etcd) = read_etcd(site).await;
+        if !etcd_hosts(site).is_empty()
+            && !etcd
+                .as_ref()
+                .is_ok_and(|etcd| etcd.view.voters().has_quorum())
+        {
+            etcd_down.notify_one();
+        }
+        (meant, etcd)
+    };
     let ((meant, etcd), hosts, is_rotating, kubernetes, mut listing, of_workers) = tokio::join!(
-        read_etcd(site),
+        of_etcd,
         RunIdentity::read_from_hosts(site),
         rotation::is_under_way(site),
-        kubernetes(site),
+        read_kubernetes_until(site, &etcd_down),
         list_certs::list(site, &control_plane_hosts, &[], limits),
         list_worker_certificates(site, workers, limit, limits)
     );
@@ -278,6 +294,22 @@ pub(super) fn api_hosts(site: &ClusterSite) -> Vec<String> {
     }
 }
 
+/// Without etcd, API servers take requests and never answer. Trying each of them would hold the bad news back for most of a minute.
+async fn read_kubernetes_until(
+    site: &ClusterSite,
+    etcd_down: &Notify,
+) -> Result<KubernetesOverview, StepFailure> {
+    const GRACE_SECONDS: u64 = 5;
+    let given_up = async {
+        etcd_down.notified().await;
+        tokio::time::sleep(Duration::from_secs(GRACE_SECONDS)).await;
+    };
+    tokio::select! {
+        read = Box::pin(kubernetes(site)) => read,
+        () = given_up => Err(StepFailure::new(format!("no answer within {GRACE_SECONDS} s, while etcd is not available"))),
+    }
+}
+
 async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailure> {
     let kube: KubeClient = node::open(site).await?;
     let (version, all) = tokio::try_join!(kube.version(), kube.nodes())?;
@@ -308,6 +340,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
         version,
         through: kube.host(),
         nodes: all.iter().map(line).collect(),
+        client: Some(kube),
     })
 }
 

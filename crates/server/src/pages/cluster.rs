@@ -6,10 +6,8 @@ use crate::cluster_cache::ClusterSnapshot;
 use crate::run_details::{RunDetails, RunRow};
 use axum::response::Response;
 use jiff::Timestamp;
-use kopsrun_cluster::ObservedMember;
-use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::engine::groups::etcd_hosts;
+use kopsrun_operations::steps::members::find_member_host;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use std::collections::BTreeSet;
@@ -70,17 +68,6 @@ async fn read_active_runs(
     active
 }
 
-/// Only for a link: operations find the member of a host themselves.
-fn member_host(site: &ClusterSite, seen: &ObservedMember) -> Option<String> {
-    let address = host_of(seen.member.peer_urls.first()?);
-    let has_address = |host: &str| {
-        let is_address = |name: &&str| (site.variable)(host, name).as_deref() == Some(address);
-        ["ip", "ansible_host"].iter().any(is_address)
-    };
-    let mut hosts = etcd_hosts(site).into_iter();
-    hosts.find(|host| *host == seen.member.name || host == address || has_address(host))
-}
-
 fn overview(site: &ClusterSite, seen: &ClusterSnapshot, query: NodeQuery<'_>) -> Value {
     let kubernetes = seen.overview.kubernetes.as_ref();
     let nodes = kubernetes.map_or(&[][..], |kubernetes| &kubernetes.nodes);
@@ -96,13 +83,13 @@ fn overview(site: &ClusterSite, seen: &ClusterSnapshot, query: NodeQuery<'_>) ->
     let members = view.iter().flat_map(|view| {
         view.members.iter().map(|member| {
             let leads = view.leader == Some(member.member.id);
-            let host = member_host(site, member);
+            let host = find_member_host(site, view, member.member.id);
             context! { leads => leads, host => host, ..Value::from(Serde(member)) }
         })
     });
     let failed_members = view.iter().flat_map(|view| view.failed_members());
     let unhealthy = failed_members.filter(|member| !member.member.learner);
-    failed.extend(unhealthy.filter_map(|member| member_host(site, member)));
+    failed.extend(unhealthy.filter_map(|member| find_member_host(site, view?, member.member.id)));
     if failed.len() > FEW {
         failed.clear();
     }

@@ -53,7 +53,6 @@ async fn read_node(
 pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Response {
     let site = &page.service.site;
     let seen = page.service.cluster_cache.latest();
-    let seen = seen.filter(|seen| seen.overview.kubernetes.is_some());
     let read = match seen.as_ref().and_then(|seen| seen.kube.as_ref()) {
         Some(api) => match tokio::time::timeout(PATIENCE, read_node(site, api, &name)).await {
             Ok(read) => read.map_err(|error| error.to_string()),

@@ -181,6 +181,12 @@ pub fn of_host<'a>(
         .or_else(|| view.members.iter().find(named))
 }
 
+/// The reverse of [`of_host`], among the hosts of the group `etcd`.
+pub fn find_member_host(site: &ClusterSite, view: &ClusterView, id: u64) -> Option<String> {
+    let mut hosts = crate::engine::groups::etcd_hosts(site).into_iter();
+    hosts.find(|host| of_host(site, view, host).is_some_and(|seen| seen.member.id == id))
+}
+
 /// Whether the member with this id may leave now; what that means, in sentences.
 pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, StepFailure> {
     check_rules(view, &MemberChange::Remove(format!("{id:x}")))
