@@ -181,6 +181,21 @@ impl OperationArgs {
         )
     }
 
+    /// For commands that would report success, or make a key, without a single host.
+    pub(crate) fn site_with_hosts(
+        &self,
+        context: &CommandContext,
+    ) -> Result<ClusterSite, CliFailure> {
+        let site = self.site(context)?;
+        if site.inventory.hosts().is_empty() {
+            return Err(
+                CliFailure::new(ExitKind::Input, "the inventory has no hosts")
+                    .hint("name its file: -i FILE"),
+            );
+        }
+        Ok(site)
+    }
+
     /// The same where there may be no inventory, because the work needs no host.
     pub(crate) fn site_or_none(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {

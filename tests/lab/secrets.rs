@@ -165,6 +165,15 @@ fn write_bug_report(lab: &TestLab, secret: &str) -> FinishedCommand {
     let ran = lab.kopsrun(&["doctor", "--report", "report.json"]);
     lab.kopsrun(&["doctor", "--report", "report.json"])
         .says(4, &["was not written"]);
+    for variable in [
+        "ansible_user: 'X'",
+        "ansible_host: 'me:X@host'",
+        "ansible_ssh_common_args: '-J me:X@127.0.0.1:9'",
+    ] {
+        lab.write("host_vars/node2.yml", &variable.replace('X', secret));
+        lab.kopsrun(&["doctor", "--report", &variable[..12]])
+            .says(2, &["wrote"]);
+    }
     fs::remove_file(file).expect("removed");
     let report = fs::read_to_string(lab.home().join("report.json")).expect("a report");
     for text in ["harmless", "backup drill", "/etc/etcd.env"] {

@@ -234,10 +234,11 @@ fn each_package_replaces_a_member_from_an_empty_controller() {
             format!("kopsrun_{version}_amd64.deb"),
             "dpkg --install",
         ),
+        // The stand-in has a /bin/sh that rpm knows nothing of.
         (
             "dnf4",
             format!("kopsrun-{version}-1.x86_64.rpm"),
-            "rpm --install",
+            "rpm --install --nodeps",
         ),
     ] {
         lab.start_machine(system, "node9");

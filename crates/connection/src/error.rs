@@ -363,7 +363,7 @@ fn unknown_key_advice(host: &str, name: &str, files: &[PathBuf]) -> Vec<String> 
 fn auth_advice(user: &str, notes: &[String]) -> Vec<String> {
     let mut advice = notes.to_vec();
     advice.push(format!(
-        "check that {user} is the right user (ansible_user) and has your public key in ~/.ssh/authorized_keys"
+        "check that {user} is the right user (-u, or ansible_user) and has your public key in ~/.ssh/authorized_keys"
     ));
     advice.push(
         "set a key with ansible_ssh_private_key_file, add it to ssh-agent, or use a password (-k)"

@@ -160,6 +160,13 @@ impl TargetResolver<'_> {
             checking.filter(|v| is_no(v)).map(|_| "no".to_owned()),
         );
         let key = self.var(&["ansible_ssh_private_key_file", "ansible_private_key_file"]);
+        if key.as_ref().is_some_and(|key| key.contains("PRIVATE KEY")) {
+            return Err(
+                "ansible_ssh_private_key_file has a key, but must be the path of its file"
+                    .to_owned()
+                    .into(),
+            );
+        }
         let key = key
             .map(|key| self.tilde(&key))
             .or_else(|| settings.private_key.clone());

@@ -47,7 +47,7 @@ pub(super) struct CreateBackupArgs {
 }
 
 pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
+    let site = args.operation.site_with_hosts(context)?;
     let hosts = hosts(&site, &args.operation)?;
     let key = args.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup create", &args.operation, context)?;

@@ -202,6 +202,9 @@ async fn finish(
                 next.push("include the control-plane nodes, or name their encryption configuration: kopsrun backup create --path FILE".to_owned());
             }
             let is_usable = everywhere && !set.manifest.lacks_keys();
+            if is_usable && !missing.is_empty() && set.manifest.snapshot.is_some() {
+                next.push("the etcd snapshot is whole, and can be restored; to leave a dead host out: --limit '!HOST'".to_owned());
+            }
             if is_usable {
                 record
                     .write_file(USABLE, b"")

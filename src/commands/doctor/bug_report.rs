@@ -4,15 +4,15 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::journal::{self, RunEvent, RunSummary};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
-use crate::operations::reports::doctor::DoctorFinding;
+use crate::operations::reports::doctor::{CLUSTER, DoctorFinding, FindingState};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
 const RUNS: usize = 10;
-/// The messages of these checks may quote a variable.
-const WITHOUT_MESSAGE: [&str; 2] = ["inventory", "fence"];
+/// When one of these checks fails, its message quotes variables: a user, an address, options of ssh.
+const ACCESS_CHECKS: [&str; 3] = ["inventory", "ssh", "root"];
 
 /// Only its owner can read the file. An existing one is not replaced.
 pub(super) fn write_report(
@@ -44,8 +44,18 @@ fn build_report(site: &ClusterSite, findings: &[DoctorFinding]) -> Json {
             variables.extend(all.keys().map(ToString::to_string));
         }
     }
+    // In an INI file, the last line of a pasted key is the name of a variable.
+    variables.retain(|name| !name.contains(|c: char| !matches!(c, 'a'..='z' | '0'..='9' | '_')));
+    let closed = findings
+        .iter()
+        .filter(|one| ACCESS_CHECKS.contains(&one.what) && one.state != FindingState::Fine);
+    let mut closed = BTreeSet::from_iter(closed.map(|one| one.about.as_str()));
+    // Findings about the whole cluster repeat why hosts were unreachable.
+    if !closed.is_empty() {
+        closed.insert(CLUSTER);
+    }
     let findings = findings.iter().map(|one| {
-        let message = (!WITHOUT_MESSAGE.contains(&one.what))
+        let message = (one.what != "fence" && !closed.contains(one.about.as_str()))
             .then(|| journal::scrub(std::slice::from_ref(&one.message)).concat());
         json!({ "about": one.about, "what": one.what, "state": one.state, "message": message })
     });

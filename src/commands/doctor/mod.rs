@@ -35,8 +35,8 @@ pub(crate) struct DoctorArgs {
     all: bool,
     /// Also write a new file for a bug report
     ///
-    /// It has the findings, the names of hosts, groups and variables, and how the last runs ended. It has no values of variables,
-    /// no options of runs and no task output. Host names, addresses and paths are not hidden.
+    /// It has the findings, the names of hosts, groups and variables, and how the last runs ended. It leaves out the values of
+    /// variables, login errors, options of runs and task output. Host names, addresses and paths are not hidden.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     #[command(flatten)]
@@ -44,13 +44,7 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
-    if site.inventory.hosts().is_empty() {
-        return Err(CliFailure::new(
-            ExitKind::Input,
-            "the inventory has no hosts",
-        ));
-    }
+    let site = args.operation.site_with_hosts(context)?;
     block_on(context, async {
         let checks = doctor::run_checks(&site);
         let findings = slow_hosts::with_notice(&site, context, checks).await?;

@@ -80,6 +80,17 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
         lab.kopsrun(&PLAN).says(code, &[words]);
     }
     lab.set_variables("{}");
+    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    lab.write(
+        "typos.yml",
+        &inventory.replace("kube_node:", "kube_nodes:").replacen(
+            "  vars:\n",
+            "  vars:\n    kube_version: 1.2.3\n",
+            1,
+        ),
+    );
+    lab.bare(&["apply", "--plan", "-i", "typos.yml"])
+        .says(2, &["IGNORED: `kube_version`", "node2: LEFT OUT"]);
     let doctor = lab.kopsrun(&["doctor"]);
     assert!(
         doctor.stdout.contains("no cluster yet") && !doctor.stdout.contains("recover"),

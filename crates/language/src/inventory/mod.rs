@@ -517,6 +517,23 @@ impl Inventory {
         Ok(vars)
     }
 
+    /// Variables that a source gives a group, and `group_vars/` of the same group again: the name, and both places.
+    pub fn list_repeated_vars(&self) -> Vec<(&str, &SourceLocation, SourceLocation)> {
+        let mut repeated = Vec::new();
+        for (name, group) in self.graph.groups.iter().filter(|_| !self.settings.merge) {
+            let all = self.group_vars(name).unwrap_or_default();
+            for (variable, first) in &group.vars {
+                let other = all
+                    .get(variable)
+                    .filter(|other| other.value.to_json() != first.value.to_json());
+                repeated.extend(
+                    other.map(|other| (variable.as_str(), &first.place, other.place.clone())),
+                );
+            }
+        }
+        repeated
+    }
+
     /// Variables that are a group's own: those of the sources, then those of `group_vars/`, and its priority where
     /// it has one.
     pub fn group_vars(&self, group: &str) -> Result<InventoryVars, Diagnostic> {

@@ -182,7 +182,7 @@ impl<'a> SourceReader<'a> {
         if self.read == read_before {
             for file in skipped {
                 self.warnings.push(Diagnostic::new(format!(
-                    "{} was skipped, as are all .ini files in a directory: name it with -i",
+                    "{0} was skipped, as are all .ini files in a directory; name the file itself: -i {0}",
                     file.display()
                 )));
             }

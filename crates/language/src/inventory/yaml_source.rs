@@ -41,7 +41,8 @@ fn group(
                 value.describe()
             ))
             .at(&value.place)
-            .hint("a group holds `hosts:`, `children:` and `vars:`"));
+            .hint("a group holds `hosts:`, `children:` and `vars:`")
+            .hint("a file of variables belongs beside the inventory, in group_vars/all/"));
         }
     };
     for (section, content) in entries {

@@ -106,9 +106,13 @@ impl LoadContext<'_> {
         if self.loops_at_import(&draft, "import_role", "include_role") {
             return Vec::new();
         }
-if let Some(apply) = args.get("apply") {
-self.faults.push(Diagnostic::new("`import_role` has no `apply`").at(&apply.place).hint("Put these keywords on the task itself, or use `include_role`."));
-}
+        if let Some(apply) = args.get("apply") {
+            self.faults.push(
+                Diagnostic::new("`import_role` has no `apply`")
+                    .at(&apply.place)
+                    .hint("Put these keywords on the task itself, or use `include_role`."),
+            );
+        }
         let Some(name) = args.get("name").or_else(|| args.get("role")).cloned() else {
             self.faults
                 .push(Diagnostic::new("`import_role` needs the name of a role").at(&node.place));

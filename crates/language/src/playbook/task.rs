@@ -206,8 +206,12 @@ impl LoadContext<'_> {
                 }
             }
         }
-        let [has_block, has_rescue, has_always] = sections.map(|tasks: Option<&YamlNode>| tasks.is_some_and(|tasks| !tasks.is_null() && tasks.as_seq().is_none_or(|all| !all.is_empty())));
-if sections[0].is_none() || !has_block && (has_rescue || has_always) {
+        let [has_block, has_rescue, has_always] = sections.map(|tasks: Option<&YamlNode>| {
+            tasks.is_some_and(|tasks| {
+                !tasks.is_null() && tasks.as_seq().is_none_or(|all| !all.is_empty())
+            })
+        });
+        if sections[0].is_none() || !has_block && (has_rescue || has_always) {
             self.faults.push(
                 Diagnostic::new("`rescue:` and `always:` need a `block:` beside them")
                     .words(format!(
@@ -289,9 +293,14 @@ if sections[0].is_none() || !has_block && (has_rescue || has_always) {
             }
             if let Some(lookup) = name.strip_prefix("with_") {
                 self.keep_unless_plugin(unknown_loop_lookup(lookup, key));
-if value.is_null() {
-self.faults.push(Diagnostic::new(format!("`{name}` has no value")).at(&key.place).absent().hint("Check the indentation of its items."));
-}
+                if value.is_null() {
+                    self.faults.push(
+                        Diagnostic::new(format!("`{name}` has no value"))
+                            .at(&key.place)
+                            .absent()
+                            .hint("Check the indentation of its items."),
+                    );
+                }
                 let set = draft.set_loop(Some(Arc::from(lookup)), key, value);
                 self.ok(set);
             } else if modules::is_module_name(&name)

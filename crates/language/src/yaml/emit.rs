@@ -208,7 +208,8 @@ impl ValueRepresenter<'_> {
 
     /// Whether a node leaves its parent in brackets when the style is left to the content.
     fn is_plain(&self, node: usize) -> bool {
-        matches!(self.nodes[node], NodeRepresentation::Scalar { tag, .. } if tag != YamlNode::VAULT) && self.style.scalars.is_none()
+        matches!(self.nodes[node], NodeRepresentation::Scalar { tag, .. } if tag != YamlNode::VAULT)
+            && self.style.scalars.is_none()
     }
 
     fn seq(

@@ -14,7 +14,7 @@ pub(super) const VARIABLES: &str = "access_ip additional_no_proxy apiserver_load
     loadbalancer_apiserver nginx_image_repo nginx_image_tag no_proxy no_proxy_exclude_workers node_labels node_taints \
     supplementary_addresses_in_ssl_keys";
 
-/// One word differs a little: kubespray has hundreds of variables that begin as ours do. Short words are all near each other.
+/// One word differs a little, or is cut short: kubespray has hundreds of variables that begin as ours do. Short words are all near each other.
 fn is_misspelling(name: &str, known: &str) -> bool {
     let mut differing = name
         .split('_')
@@ -29,8 +29,10 @@ fn is_misspelling(name: &str, known: &str) -> bool {
     }
     let first = differing.next();
     differing.next().is_none()
-        && first
-            .is_some_and(|(word, meant)| meant.len() > 3 && !nearest(meant, [word], 1).is_empty())
+        && first.is_some_and(|(word, meant)| {
+            meant.len() > 3 && !nearest(meant, [word], 1).is_empty()
+                || word.len() > 3 && meant.starts_with(word)
+        })
 }
 
 fn find_meant(name: &str) -> Option<&'static str> {
@@ -59,13 +61,22 @@ pub(crate) fn check_variable_names(site: &ClusterSite, host: &str) -> Result<(),
     Ok(())
 }
 
-/// A note that names the hosts which are in none of the cluster's groups.
-pub(crate) fn warn_of_other_hosts(site: &ClusterSite) -> Option<String> {
+/// Notes on hosts and values that the inventory has, and that have no effect.
+pub(crate) fn warn_of_ignored(site: &ClusterSite) -> Vec<String> {
+    let repeated = site.inventory.list_repeated_vars().into_iter();
+    let ours = repeated.filter(|(name, ..)| VARIABLES.split(' ').any(|known| known == *name));
+    let notes = ours.map(|(name, first, other)| {
+        format!("IGNORED: `{name}` in {first}, because {other} replaces it whole")
+    });
+    notes.chain(warn_of_other_hosts(site)).collect()
+}
+
+fn warn_of_other_hosts(site: &ClusterSite) -> Option<String> {
     let members = BTreeSet::from_iter([groups::servers(site), groups::workers(site)].concat());
     let mut others = Vec::from_iter(site.inventory.hosts().iter().map(ToString::to_string));
     // kubespray's name for its jump host.
     others.retain(|host| !members.contains(host) && host != "bastion");
-    let reason = "left out: not in the group kube_control_plane, etcd or kube_node".to_owned();
+    let reason = "LEFT OUT: not in the group kube_control_plane, etcd or kube_node".to_owned();
     (!others.is_empty()).then(|| {
         kopsrun_cluster::common_cause::CommonCause {
             hosts: others,
@@ -81,7 +92,7 @@ mod tests {
 
     #[test]
     fn only_misspellings_are_refused() {
-        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubeversion";
+        let wrong = "kublet_configuration kubeadm_patch kube_addons_manifests kube_pod_subnet node_lables kube_verison kubelet_config kubeversion";
         for name in wrong.split(' ') {
             assert!(find_meant(name).is_some(), "{name}");
         }

@@ -36,7 +36,7 @@ pub(crate) fn read_manifests<'a>(
         let refusal = |why: &str| StepFailure::new(format!("the manifest {} {why}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| {
             refusal(&format!("can't be read: {error}"))
-                .hint("name a file on the controller, not a URL; a relative path begins at the inventory's directory")
+                .hint("name a file on the controller, not a URL; a relative path begins at the inventory's directory, and ~ is not expanded")
         })?;
         let documents = yaml::parse(&text, &Arc::from(path.as_path()))
             .map_err(|fault| refusal(&format!("is not valid YAML: {}", fault.message)))?;

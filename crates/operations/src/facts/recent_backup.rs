@@ -43,10 +43,19 @@ pub fn recent_backup_of(
     meant: Option<&KnownCluster>,
     limit: Duration,
 ) -> Result<String, StepFailure> {
-    let mut newest_first = sets(site, meant)?.into_iter().rev();
-    let proven = newest_first.find(|set| set.mark().is_some());
+    let all = sets(site, meant)?;
+    let newest = all
+        .last()
+        .map(|set| (set.manifest.set.clone(), set.manifest.taken));
+    let proven = all.into_iter().rfind(|set| set.mark().is_some());
     let proven = proven.map(|set| (set.manifest.set, set.manifest.taken));
-    check_age(proven, limit, Timestamp::now())
+    check_age(proven, limit, Timestamp::now()).map_err(|mut why| {
+        if let Ok(set) = check_age(newest, limit, Timestamp::now()) {
+            why.hints[0] =
+                format!("the newest set only lacks its restore drill: kopsrun backup drill {set}");
+        }
+        why
+    })
 }
 
 fn check_age(
@@ -54,6 +63,11 @@ fn check_age(
     limit: Duration,
     now: Timestamp,
 ) -> Result<String, StepFailure> {
+    let older = if proven.is_some() {
+        "or accept an older backup with --backup-age 48h, "
+    } else {
+        ""
+    };
     let why = match proven {
         None => "there is no verified backup of this cluster on the controller".to_owned(),
         Some((set, taken)) => {
@@ -67,7 +81,9 @@ fn check_age(
     };
     Err(StepFailure::new(why)
         .hint("take a backup: kopsrun backup create; then verify it: kopsrun backup drill")
-        .hint("or accept an older backup with --backup-age 48h, or continue without one with --without-backup"))
+        .hint(format!(
+            "{older}or continue without one with --without-backup"
+        )))
 }
 
 #[cfg(test)]

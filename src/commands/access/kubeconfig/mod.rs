@@ -66,7 +66,7 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
                 write(&file, &text, context)?;
                 let file = file.display();
                 context.print(&format!(
-                    "wrote {file} for {server}, as the context {name}\n"
+                    "wrote {file} for {server}, as the context '{name}'\nto use it: kubectl --kubeconfig {file} --context {name} get nodes\n"
                 ))?;
             }
             None => context.print(text.expose())?,

@@ -166,7 +166,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         );
     }
     // What is wrong with the inventory or a key is reported now, not at night.
-    let stores = args.operation.site(context)?.stores;
+    let stores = args.operation.site_with_hosts(context)?.stores;
     check_self_contained(&stores, context)?;
     let mut job = describe(args, context)?;
     job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;

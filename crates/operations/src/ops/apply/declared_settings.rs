@@ -85,7 +85,7 @@ pub(super) async fn read_settings(
     }
     found
         .notes
-        .extend(crate::facts::inventory_names::warn_of_other_hosts(site));
+        .extend(crate::facts::inventory_names::warn_of_ignored(site));
     if has_own_packages(site) {
         found
             .notes

@@ -57,12 +57,7 @@ impl Operation for RebuildOptions {
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let declared = ClusterSpec::read(&cx.site)?;
-        let set = backup_locations::find_set(&cx.site.places(), &self.set, cx).await?;
-        let set = set.ok_or_else(|| {
-        StepFailure::new(format!("there is no backup set {}", self.set))
-            .hint("on a new controller, name the store with --store, or with kopsrun_stores in the inventory")
-            .hint("list the sets: kopsrun backup list")
-    })?;
+        let set = backup_locations::require_set(&cx.site.places(), &self.set, cx).await?;
         let contents = SetContents::open(
             set,
             cx.site.backup_keys.clone(),

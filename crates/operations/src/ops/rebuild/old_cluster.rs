@@ -84,7 +84,7 @@ pub(super) async fn require_silence(
         contents.set.manifest.set
     ))
     .hint("to replace it, power its machines off first")
-    .hint("for a test, use machines that can't reach it, and --isolated")
+    .hint("for a test, use --isolated on machines that can't reach it, or a lab: kopsrun backup drill --full")
     .hint("to repair it instead, with its own inventory: kopsrun recover"))
 }
 

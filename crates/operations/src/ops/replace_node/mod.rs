@@ -11,7 +11,7 @@ use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::HookFiles;
 use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanEffects, RunContext, StepsEnd};
+use crate::engine::{Operation, OperationPlan, PlanEffects, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
 use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
@@ -87,6 +87,18 @@ impl ReplaceOptions {
     }
 }
 
+/// `etcd status` shows the names of members, which kubespray doesn't take from their hosts.
+fn describe_unknown_host(site: &ClusterSite, name: &str) -> StepFailure {
+    let failure = StepFailure::new(format!("{name} is not in the inventory"))
+        .suggest(name, &site.inventory.hosts());
+    if !failure.hints.is_empty() {
+        return failure;
+    }
+    failure
+        .hint("name a host, not an etcd member; to see the host of a dead member: kopsrun doctor")
+        .hint("a new host must be in the inventory, in the groups of the old one")
+}
+
 fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
     groups::control_plane_hosts(site)
         .iter()
@@ -136,16 +148,25 @@ impl Operation for ReplaceOptions {
         let node = facts.node.as_ref().map(|found| self.plan_node(cx, found));
         let mut node = node.unwrap_or_default();
         node.leave = node.leave.with_effects(self.list_effects(&cx.site));
-        if let Some(member) = &facts.member {
-            return Ok(OperationPlan::new(
-                &member.title,
-                order_steps(&node, &member.plan_parts()),
-            ));
-        }
         let title = match self.hosts() {
             (old, new) if old == new => format!("Replace {old}"),
             (old, new) => format!("Replace {old} with {new}"),
         };
+        if let Some(member) = &facts.member {
+            let has_node = facts
+                .node
+                .as_ref()
+                .is_some_and(|found| found.join.is_some());
+            let title = if has_node {
+                format!("{title}, and its etcd member")
+            } else {
+                member.title.clone()
+            };
+            return Ok(OperationPlan::new(
+                title,
+                order_steps(&node, &member.plan_parts()),
+            ));
+        }
         let key = facts
             .new_key
             .as_ref()
@@ -211,10 +232,14 @@ pub(crate) struct NewMachine {
 impl ReplaceOptions {
     async fn observe_hosts(&self, cx: &RunContext) -> Result<ReplaceFindings, OperationStop> {
         let (old, new) = self.hosts();
+
         if !is_member(&cx.site, old)
             && !is_member(&cx.site, new)
             && let Some(kube) = node::open_if_there(&cx.site).await?
         {
+            if !cx.site.inventory.has_host(new) {
+                return Err(describe_unknown_host(&cx.site, new).into());
+            }
             let (_, key) = host_key::enter(cx, new, &self.key_consent()).await?;
             lock_cluster_for_intents(cx).await?;
             let machine = NewMachine {

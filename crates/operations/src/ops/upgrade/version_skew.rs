@@ -174,7 +174,7 @@ pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<Str
         patch: 0,
     };
     Ok(Some(format!(
-        "Kubernetes v{to} comes with etcd 3.{comes_with}; the upgrade path from {now} is {}",
+        "Kubernetes v{to} comes with etcd 3.{comes_with}, but {now} works too; `kopsrun etcd upgrade` can go to {} later",
         etcd_upgrade_path(now, wanted)
     )))
 }

@@ -14,6 +14,7 @@ use crate::ops::upgrade::is_supported_skew;
 use crate::reports::cluster_status::{
     BackupOverview, ClusterOverview, KubernetesOverview, api_hosts, renew_kubelet_hint,
 };
+use crate::steps::members::find_member_host;
 use crate::tools::backup::schedule::JobOverview;
 use crate::wording::count_of;
 use jiff::Timestamp;
@@ -38,7 +39,7 @@ pub(super) fn check_cluster(
     let is_cut_off = |hosts: Vec<String>| !hosts.is_empty() && !hosts.iter().any(|h| entered(h));
     let mut unchecked = Vec::new();
     match &overview.etcd {
-        Some(etcd) => findings.extend(members(etcd, &entered)),
+        Some(etcd) => findings.extend(members(site, etcd, &entered)),
         None if is_cut_off(etcd_hosts(site)) => unchecked.push("etcd"),
         None if !etcd_hosts(site).is_empty() => findings.push(
             of_all(
@@ -145,7 +146,11 @@ fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
     why.trim().replace('\n', " ")
 }
 
-fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFinding> {
+fn members(
+    site: &ClusterSite,
+    etcd: &EtcdStatus,
+    entered: impl Fn(&str) -> bool,
+) -> Vec<DoctorFinding> {
     let (view, voters) = (&etcd.view, etcd.view.voters());
     // Advice for one side would harm the other.
     if let Some(split) = &etcd.split {
@@ -154,7 +159,11 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     let mut findings = Vec::new();
     for seen in view.failed_members() {
         let label = seen.member.label();
-        let start = "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node NODE";
+        let host = find_member_host(site, view, seen.member.id);
+        let start = format!(
+            "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node {}",
+            host.as_deref().unwrap_or("NODE")
+        );
         let (message, advice) = match &seen.health {
             MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
                 "is a learner that doesn't answer".to_owned(),
@@ -163,8 +172,8 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
                     seen.member.id
                 ),
             ),
-            MemberHealth::Sick { reason } => (format!("is unhealthy: {reason}"), start.to_owned()),
-            MemberHealth::Unstarted => ("has never started".to_owned(), start.to_owned()),
+            MemberHealth::Sick { reason } => (format!("is unhealthy: {reason}"), start),
+            MemberHealth::Unstarted => ("has never started".to_owned(), start),
             MemberHealth::Learning | MemberHealth::Healthy { .. } => (
                 "is a learner that was never promoted to a voter".to_owned(),
                 format!("if nobody is working on it: kopsrun etcd promote {label}"),

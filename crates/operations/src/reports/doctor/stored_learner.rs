@@ -40,6 +40,6 @@ pub(super) async fn check(
     );
     Some(
         DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, message)
-            .advise("the upgrade to 3.6 repairs this: kopsrun etcd upgrade --to 3.6 --plan"),
+            .advise("harmless on 3.5; the upgrade repairs it, and its plan names the releases to get: kopsrun etcd upgrade --to 3.6 --plan"),
     )
 }

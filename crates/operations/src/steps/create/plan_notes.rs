@@ -26,7 +26,7 @@ pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
         notes
             .push("no host is in the group 'kube_node', so no node takes ordinary pods".to_owned());
     }
-    notes.extend(inventory_names::warn_of_other_hosts(&creation.cx.site));
+    notes.extend(inventory_names::warn_of_ignored(&creation.cx.site));
     notes.extend(kubespray_variables::warn_of_unused(
         &creation.cx.site,
         &creation.spec.hosts(),

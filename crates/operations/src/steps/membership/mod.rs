@@ -274,7 +274,7 @@ fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<Strin
             .ok()
     });
     if versions.any(|patch| (1..20).contains(&patch)) {
-        next.push("this etcd version stores a promoted member as a learner (etcd#19557); upgrade to 3.5.32 before 3.6: kopsrun etcd upgrade".to_owned());
+        next.push("this etcd version stores a promoted member as a learner (etcd#19557); that matters only for etcd 3.6, so upgrade to 3.5.32 first".to_owned());
     }
     next
 }

@@ -151,6 +151,8 @@ pub async fn find_set(
     Err(hints.fold(StepFailure::new(message), StepFailure::hint))
 }
 
+const SETS_ELSEWHERE: &str = "on a new controller, give the key with --identity, and the place with --store; for a set that you have copied, give the directory above it with --backups-dir";
+
 /// [`find_set`] for a set that must exist.
 pub async fn require_set(
     places: &BackupLocations,
@@ -160,6 +162,7 @@ pub async fn require_set(
     let missing = || {
         StepFailure::new(format!("there is no backup set {name}"))
             .hint("list them: kopsrun backup list")
+            .hint(SETS_ELSEWHERE)
     };
     find_set(places, name, sink).await?.ok_or_else(missing)
 }
@@ -206,9 +209,10 @@ pub async fn find_latest(
     let name = list_names(places, &wanted, sink).await?.into_iter().next();
     let name = name.ok_or_else(|| {
         StepFailure::new(
-            "`latest` means nothing: this cluster has no backup set with an etcd snapshot",
+            "`latest` means nothing: this cluster has no usable backup set with an etcd snapshot",
         )
         .hint("list all sets: kopsrun backup list")
+        .hint(SETS_ELSEWHERE)
     })?;
     sink.inform(None, format!("the latest backup set is {name}"));
     Ok(name)
