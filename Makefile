@@ -49,11 +49,11 @@ agents: builders  ## the agents for x86_64 and ARM hosts, on an x86_64 machine: 
 	cargo xtask agent
 	CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER=aarch64-linux-gnu-gcc cargo xtask agent --target aarch64-unknown-linux-musl
 
-# The same wherever and whenever it is built: a library in C notes the date, names of symbols depend on the directory.
+# The same wherever and whenever it is built: a library in C notes the date, and file names depend on the directory.
 static: builders  ## the same without any library, for containers and other distributions: target/*-linux-musl/release/kopsrun
 	@command -v musl-gcc >/dev/null || { echo 'make static needs musl-gcc: apt-get install musl-tools'; exit 1; }
 	rustup target add $(STATIC)
-	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null || echo 0) CARGO_PROFILE_RELEASE_STRIP=symbols \
+	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null || echo 0) CARGO_PROFILE_RELEASE_LTO=fat \
 	RUSTC_WRAPPER=$(CURDIR)/packaging/rustc cargo build --release --locked --target $(STATIC)
 
 dist: export KOPSRUN_AGENT_X86_64 = $(TARGET)/agent/kopsrun-agent-x86_64.packed

@@ -54,7 +54,7 @@ jobs:
     - if: runner.os == 'macOS'
       run: |
         brew install protobuf
-        CARGO_PROFILE_RELEASE_STRIP=symbols cargo build --release --locked --target "$TARGET"
+        CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked --target "$TARGET"
     - name: Run modules on the controller
       run: |
         "$PROGRAM" exec all -i localhost, -c local -m copy -a "content=works dest=$RUNNER_TEMP/smoke mode=0640"
