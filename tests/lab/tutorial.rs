@@ -197,6 +197,11 @@ fn a_dead_node_of_kubespray_is_replaced_as_its_page_says() {
     follow(&cluster.0, before);
     cluster.0.start_newer_machine("node3");
     follow(&cluster.0, after);
+    // The check's pods need an image, and there is no registry.
+    cluster.0.sh(
+        "node3",
+        "ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1",
+    );
     ClusterCheck::new(&cluster, &PLANES, hosts)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("the page");

@@ -248,12 +248,20 @@ const KNOWN: &[BuiltinOperation] = &[
         title: "Apply the inventory",
         about: "Changes nodes, settings, version and certificates until the cluster matches the inventory.",
         words: &["apply", "--no-create"],
-        fields: &[(
-            "prune",
-            "Also remove a node that the inventory no longer has",
-            FieldKind::Flag,
-            false,
-        )],
+        fields: &[
+            (
+                "prune",
+                "Also remove a node that the inventory no longer has",
+                FieldKind::Flag,
+                false,
+            ),
+            (
+                "discard-edits",
+                "Also overwrite settings that were edited by hand",
+                FieldKind::Flag,
+                false,
+            ),
+        ],
         plans: true,
     },
     BuiltinOperation {

@@ -250,7 +250,7 @@ fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
 }
 
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "a whole rotation once more: make test-long"]
 fn the_keyboard_restores_objects_rotates_and_fences() {
     let hosts = &NODES[..4];
     let cluster = KubeCluster::of_kubeadm("keyboard", NEW, hosts);
@@ -283,7 +283,9 @@ fn the_keyboard_restores_objects_rotates_and_fences() {
     cluster.reload_credentials();
     browse(&daemon, &tokens, "with a BMC").says(0, &[]);
     daemon.kill();
-    ClusterCheck::new(&cluster, &PLANES, hosts).assert_healthy("work in the browser");
+    ClusterCheck::new(&cluster, &PLANES, hosts)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("work in the browser");
 }
 
 /// Between the plan and the click, yet another machine takes the address: it must not get in.

@@ -154,7 +154,6 @@ pub(super) fn axis(certificates: &[CertificateLine]) -> CertificateAxis {
         marks: [
             (0, "now"),
             (30, "1 month"),
-            (90, "3 months"),
             (365, "1 year"),
             (1825, "5 years"),
             (3650, "10 years"),
