@@ -1,5 +1,5 @@
 name: Bug
-description: kopsrun has failed, done harm, or said something that is not true
+description: A command has failed, done harm, or said something that is not true
 body:
 - type: markdown
   attributes:

@@ -39,6 +39,8 @@ const MUTUAL: &[(&str, &str)] = &[
     ("doctor", "etcd upgrade"),
     // `recover` names `doctor` only when etcd has quorum and nothing is left that it can do.
     ("doctor", "recover"),
+    // `replace-node` names `doctor` for a name that is no host, and `doctor` advises it with the name of a host.
+    ("doctor", "replace-node"),
     // One folder has the hints of both: `etcd reclaim` is advised by `etcd disarm`, never by `etcd remove`.
     ("etcd reclaim", "etcd remove"),
     // `recover` names these when etcd has quorum: `etcd remove` for an unhealthy member, `etcd reclaim` after its removal.

@@ -239,7 +239,7 @@ impl SignatureDoubt {
     pub(super) fn error(self, set: &str, store: &str) -> BackupError {
         let (why, hint) = match self {
             Self::Unsigned => (
-                "it is not signed: kopsrun did not copy it to this store".to_owned(),
+                "it is not signed: somebody has put it there without its signature".to_owned(),
                 "if you copied it there yourself, give that directory as --backups-dir; or, only if nobody else could write there, trust it by its name: kopsrun backup trust SET".to_owned(),
             ),
             Self::Wrong => (
