@@ -105,3 +105,22 @@ fn overview(site: &ClusterSite, seen: &ClusterSnapshot, query: NodeQuery<'_>) ->
         backup_old => backup.is_some_and(|backup| backup.is_old(Timestamp::now())),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pages::TEMPLATES;
+
+    #[test]
+    fn one_voter_is_singular() {
+        let template = TEMPLATES.get_template("cluster.html").expect("a template");
+        for (total, text) in [(3, "1 of 3 voters healthy"), (1, "1 of 1 voter healthy")] {
+            let values = context! {
+                seen => context! { at => "2026-01-01T00:00:00Z" },
+                voters => context! { total => total, healthy => 1, tolerance => 0 },
+            };
+            let page = template.render(values).expect("a page");
+            assert!(page.contains(text), "{text} is not in {page}");
+        }
+    }
+}
