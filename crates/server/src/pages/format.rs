@@ -18,6 +18,7 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
         )
     });
     environment.add_filter("long", format_duration);
+    environment.add_filter("count_of", |count: i64, noun: &str| count_of(count, noun));
     environment.add_filter("bytes", bytes);
     environment.add_filter("plain", shorten_command);
 }
