@@ -25,9 +25,6 @@ pub struct ClusterSnapshot {
     pub healing_hidden: Option<String>,
     #[serde(skip)]
     pub certificates: CertificateListing,
-    /// For pages that read more: a new connection would wait for every control-plane node that is down.
-    #[serde(skip)]
-    pub kube: Option<KubeClient>,
     /// How long looking took.
     pub seconds: f64,
     /// The same as JSON, made once: it may be asked for often, and a thousand nodes are long.
@@ -105,7 +102,7 @@ impl ClusterCache {
                     .kubernetes
                     .as_ref()
                     .and_then(|seen| seen.client.clone());
-                let healing = self.read_healing(kube.clone()).await;
+                let healing = self.read_healing(kube).await;
                 let (healing, healing_hidden) = match healing {
                     Ok(fleet) => (Some(fleet), None),
                     Err(why) => (None, Some(why)),
@@ -116,7 +113,6 @@ impl ClusterCache {
                     healing,
                     healing_hidden,
                     certificates,
-                    kube,
                     seconds: begin.elapsed().as_secs_f64(),
                     json: Bytes::new(),
                 };

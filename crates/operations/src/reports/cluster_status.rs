@@ -64,7 +64,7 @@ pub struct KubernetesOverview {
     pub version: String,
     pub through: Option<String>,
     pub nodes: Vec<NodeLine>,
-    /// The connection through which this was read.
+    /// For pages that read more: a new connection would wait for every control-plane node that is down.
     #[serde(skip)]
     pub client: Option<KubeClient>,
 }
