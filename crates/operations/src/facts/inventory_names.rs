@@ -45,13 +45,17 @@ fn find_meant(name: &str) -> Option<&'static str> {
 }
 
 /// # Errors
-/// A variable of the host has nearly the name of one that kopsrun reads.
-pub(crate) fn check_variable_names(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
-    let Ok(all) = site.inventory.vars(host) else {
-        return Ok(());
-    };
-    for name in all.keys().map(|name| &**name) {
-        if let Some(meant) = find_meant(name) {
+/// A variable of a host has nearly the name of one that kopsrun reads.
+pub(crate) fn check_variable_names(
+    site: &ClusterSite,
+    hosts: &[String],
+) -> Result<(), StepFailure> {
+    // Thousands of hosts share the same hundreds of names.
+    let mut checked = BTreeSet::new();
+    for host in hosts {
+        let all = site.inventory.vars(host).unwrap_or_default();
+        let mut new = all.keys().filter(|name| checked.insert((*name).clone()));
+        if let Some((name, meant)) = new.find_map(|name| Some((name, find_meant(name)?))) {
             let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
             return Err(StepFailure::new(why)
                 .hint(format!("did you mean {meant}?"))

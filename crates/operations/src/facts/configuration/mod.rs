@@ -151,9 +151,7 @@ impl SettingsDrift {
         (hosts, is_limited): (&[String], bool),
         discards_edits: bool,
     ) -> Result<Self, StepFailure> {
-        for host in hosts {
-            super::inventory_names::check_variable_names(site, host)?;
-        }
+        super::inventory_names::check_variable_names(site, hosts)?;
         let (mut configured, applied, previous) = tokio::try_join!(
             SettingDocuments::read(kube),
             AppliedSettings::read(kube),

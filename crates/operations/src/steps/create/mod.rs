@@ -98,9 +98,7 @@ pub(crate) async fn observe(
     seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
 ) -> Result<CreationFindings, StepFailure> {
-    for host in spec.hosts() {
-        check_variable_names(&cx.site, &host)?;
-    }
+    check_variable_names(&cx.site, &spec.hosts())?;
     preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
     let states = presence::read_machines(&cx.site).await?;
     let presence = presence::classify(&states)?;
