@@ -78,3 +78,18 @@ fn unknown_keys_are_one_question_and_a_changed_key_is_not_in_it() {
     assert_eq!(known.lines().count(), 4, "{known}");
     assert!(!known.contains(&hosts[3].host_key("ed25519")), "{known}");
 }
+
+#[test]
+fn apply_asks_once_for_the_keys_of_control_plane_and_workers() {
+    let hosts = start_hosts();
+    let mut inventory = String::new();
+    for (host, number) in hosts.iter().zip(1..) {
+        inventory += &format!(
+            "node{number} ansible_host=127.0.0.1 ansible_user=root ansible_port={}\n",
+            host.port
+        );
+    }
+    inventory += "[kube_control_plane]\nnode1\n[etcd]\nnode1\n[kube_node]\nnode[2:4]\n";
+    fs::write(hosts[0].path().join("home/hosts"), inventory).unwrap();
+    answer_once(&hosts, "yes\\n", &["apply", "--plan", "-i", "hosts"]);
+}

@@ -94,7 +94,13 @@ impl OperationRequest {
     pub async fn run(&self, cx: &RunContext) -> std::io::Result<OperationReport> {
         let execute = async {
             overtaken::refuse_closed(&cx.run)?;
-            let identify = async { Ok(run_identity::record(&cx.site, &cx.run).await?) };
+            let identify = async {
+                // This is the first contact, and `apply` is the first command that new machines get.
+                if let Self::Apply(options) = self {
+                    options.connect_hosts(&cx.site).await;
+                }
+                Ok(run_identity::record(&cx.site, &cx.run).await?)
+            };
             cx.read_before_steps(identify).await?;
             self.execute(cx).await
         };

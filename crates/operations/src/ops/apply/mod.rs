@@ -73,6 +73,18 @@ impl ApplyOptions {
         !self.is_limited || self.rolling.hosts.iter().any(|one| one == host)
     }
 
+    /// All at once, so that their unknown host keys are one question. Who needs a host later reports why it is unreachable.
+    pub(super) async fn connect_hosts(&self, site: &ClusterSite) {
+        let hosts = ClusterSpec::read(site)
+            .map(|spec| spec.hosts())
+            .unwrap_or_default();
+        let selected = hosts.iter().filter(|host| self.selects(host));
+        futures::future::join_all(Vec::from_iter(
+            selected.map(|host| site.host_unless_silent(host)),
+        ))
+        .await;
+    }
+
     /// Notes in the cluster what the inventory has, so that a later run can remove what is deleted there. That run tries again.
     async fn record_or_warn(&self, cx: &RunContext) {
         let record = async {
@@ -148,18 +160,14 @@ impl Operation for ApplyOptions {
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let spec = ClusterSpec::read(&cx.site)?;
-        let mut hosts = spec.hosts();
-        hosts.retain(|host| self.selects(host));
-        // All at once, so that their unknown host keys are one question.
-        let connections =
-            futures::future::join_all(Vec::from_iter(hosts.iter().map(|host| cx.site.host(host))));
-        let (presence, _) = tokio::join!(create::find_cluster(&cx.site), connections);
-        let ClusterPresence::Exists { .. } = presence? else {
+        let ClusterPresence::Exists { .. } = create::find_cluster(&cx.site).await? else {
             return self
                 .observe_machines(cx, &spec)
                 .await
                 .map(ApplyFindings::Create);
         };
+        let mut hosts = spec.hosts();
+        hosts.retain(|host| self.selects(host));
         change_settings::wait_for_reverts(cx, &hosts).await?;
         let context = ApplyContext {
             kube: node::open(&cx.site).await?,
