@@ -80,7 +80,7 @@ fn one_plan_adds_removes_and_upgrades_while_a_service_and_a_writer_go_on() {
         assert_eq!(planned_titles(lab, &["--prune"]), titles);
         lab.kopsrun(&["apply", "--prune", "--yes"])
             .says(5, &["no verified backup"]);
-        apply(lab, &["--prune", "--without-backup", "--soak=0"]).says(0, &[MATCHES]);
+        apply(lab, &["--prune", "--without-backup", "--soak=0"]).says(0, &[MATCHES, " (2/"]);
 
         let path = "jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
         assert_eq!(

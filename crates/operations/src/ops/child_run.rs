@@ -107,13 +107,20 @@ fn forward_whole(parent: Arc<RecordedRun>) -> EventObserver {
     })
 }
 
-/// Each step that has done something becomes a line below the parent's step.
+/// Each step that has done something becomes a line below the parent's step, with its number in the child's plan.
 fn forward_as_lines(parent: Arc<RecordedRun>) -> EventObserver {
-    let current = Mutex::new(String::new());
+    let steps = Mutex::new((String::new(), 0, 0));
     Box::new(move |record: &EventRecord| {
-        let mut current = current.lock().unwrap_or_else(PoisonError::into_inner);
+        let (current, started, planned) =
+            &mut *steps.lock().unwrap_or_else(PoisonError::into_inner);
         match &record.event {
-            RunEvent::StepStarted { title, .. } | RunEvent::UndoStarted { title, .. } => {
+            RunEvent::Plan { steps, .. } => (*started, *planned) = (0, steps.len()),
+            RunEvent::StepStarted { title, .. } => {
+                *started += 1;
+                *current = format!("({started}/{}) {title}", usize::max(*planned, *started));
+                parent.progress(current.clone());
+            }
+            RunEvent::UndoStarted { title, .. } => {
                 current.clone_from(title);
                 parent.progress(title.clone());
             }
