@@ -184,8 +184,16 @@ fn a_lost_cluster_comes_back_from_s3_on_other_machines() {
     lab.declare(&["node4"], &["node2"]);
     with_store(&["rebuild", set, "--yes"]).says(5, &["is not trusted"]);
     lab.bare(&["backup", "trust", key]).says(0, &[]);
-    with_store(&["rebuild", set, "--plan", "--accept-new-host-key=node2"])
-        .says(0, &["will be lost", "node1, node3", "10.99.0.14:6443"]);
+    lab.write("group_vars/all/own.yml", "node_label: mine\n");
+    with_store(&["rebuild", set, "--plan", "--accept-new-host-key=node2"]).says(
+        0,
+        &[
+            "will be lost",
+            "node1, node3",
+            "10.99.0.14:6443",
+            "`node_label`",
+        ],
+    );
 
     let begin = Instant::now();
     let words = ["rebuild", set, "--yes", "--passphrase-file", "passphrase"];

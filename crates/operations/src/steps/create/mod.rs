@@ -98,7 +98,11 @@ pub(crate) async fn observe(
     seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
 ) -> Result<CreationFindings, StepFailure> {
-    check_variable_names(&cx.site, &spec.hosts())?;
+    // A lost cluster has lived with this inventory, and a guess must not delay its return.
+    let misspelt = match check_variable_names(&cx.site, &spec.hosts()) {
+        Err(why) if seed.is_none() => return Err(why),
+        checked => checked.err().map(|why| format!("IGNORED: {}", why.message)),
+    };
     preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
     let states = presence::read_machines(&cx.site).await?;
     let presence = presence::classify(&states)?;
@@ -121,6 +125,7 @@ pub(crate) async fn observe(
     }
     let inspections = preconditions::check_machines(&creation, &states).await?;
     let mut notes = plan_notes::describe_cluster(&creation);
+    notes.extend(misspelt);
     if presence != ClusterPresence::Absent {
         notes.push(format!(
             "an earlier run began this cluster on {init_host}; this run continues it, and resets nothing"
