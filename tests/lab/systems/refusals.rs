@@ -91,11 +91,13 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
     );
     lab.bare(&["apply", "--plan", "-i", "typos.yml"])
         .says(2, &["IGNORED: `kube_version`", "node2: LEFT OUT"]);
-    let doctor = lab.kopsrun(&["doctor"]);
-    assert!(
-        doctor.stdout.contains("no cluster yet") && !doctor.stdout.contains("recover"),
-        "{doctor}"
-    );
+    for command in ["doctor", "status"] {
+        let ran = lab.kopsrun(&[command]);
+        assert!(
+            ran.stdout.contains("no cluster yet") && !ran.stdout.contains("recover"),
+            "{ran}"
+        );
+    }
     faults_of_a_machine_are_named(&lab);
     closed_ports_are_opened_as_advised(&lab);
 

@@ -14,6 +14,7 @@ use crate::facts::certs::rotation;
 use crate::facts::etcd::status::{self, EtcdStatus};
 use crate::facts::node;
 use crate::facts::{cluster_identity, recent_backup};
+use crate::steps::create::{ClusterPresence, find_cluster};
 use crate::tools::backup::schedule::JobOverview;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -116,13 +117,34 @@ pub struct RunningOperation {
 /// Look at everything at once. Changes nothing and needs no lock. The workers of a big cluster are not asked.
 pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
     let workers = groups::plain_workers(site);
-    if workers.len() <= groups::FEW_WORKERS {
-        return with_certificates(site, &workers, WORKER_LIMIT).await.0;
+    let asked = if workers.len() <= groups::FEW_WORKERS {
+        workers.as_slice()
+    } else {
+        &[]
+    };
+    let (mut overview, listing) = with_certificates(site, asked, WORKER_LIMIT).await;
+    overview.workers_not_read += workers.len() - asked.len();
+    if listing.unread.is_empty() && has_no_cluster(site, &overview).await {
+        overview.problems = vec![NO_CLUSTER.to_owned()];
+        overview.advice = NO_CLUSTER_HINTS.map(str::to_owned).into();
     }
-    ClusterOverview {
-        workers_not_read: workers.len(),
-        ..with_certificates(site, &[], WORKER_LIMIT).await.0
-    }
+    overview
+}
+
+pub(super) const NO_CLUSTER: &str = "no cluster yet: the machines are empty";
+pub(super) const NO_CLUSTER_HINTS: [&str; 2] = [
+    "to create a new cluster: kopsrun apply",
+    "to bring a lost cluster back from a backup set instead: kopsrun rebuild SET",
+];
+
+/// The disks are asked only when nothing has answered.
+pub(super) async fn has_no_cluster(site: &ClusterSite, overview: &ClusterOverview) -> bool {
+    overview.etcd.is_none()
+        && overview.kubernetes.is_none()
+        && overview.certificate.is_none()
+        && site.kubeconfig.is_none()
+        && !groups::control_plane_hosts(site).is_empty()
+        && Box::pin(find_cluster(site)).await == Ok(ClusterPresence::Absent)
 }
 
 /// The same, and every certificate that was seen. Those of `workers` that take longer than `limit` are left out.

@@ -17,7 +17,7 @@ use crate::facts::etcd;
 use crate::facts::node::api;
 use crate::facts::template::diff;
 use crate::reports::cluster_status;
-use crate::steps::create::{ClusterPresence, find_cluster};
+use crate::reports::cluster_status::{NO_CLUSTER, NO_CLUSTER_HINTS, has_no_cluster};
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::kube::Node;
@@ -174,22 +174,14 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     } else {
         findings.extend(Box::pin(fence::check_devices(site, &[], &hosts)).await);
     }
-    let looks_empty = overview.etcd.is_none()
-        && overview.kubernetes.is_none()
-        && site.kubeconfig.is_none()
-        && !control_plane_hosts.is_empty()
-        && hosts.len() == site.inventory.hosts().len()
+    let looks_empty = hosts.len() == site.inventory.hosts().len()
         && findings.iter().all(|one| one.what != LAYOUT);
-    if looks_empty && Box::pin(find_cluster(site)).await == Ok(ClusterPresence::Absent) {
+    if looks_empty && has_no_cluster(site, &overview).await {
+        let finding = DoctorFinding::new(CLUSTER, "kubernetes", FindingState::Warning, NO_CLUSTER);
         findings.push(
-            DoctorFinding::new(
-                CLUSTER,
-                "kubernetes",
-                FindingState::Warning,
-                "no cluster yet: the machines are empty",
-            )
-            .advise("to create a new cluster: kopsrun apply")
-            .advise("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET"),
+            NO_CLUSTER_HINTS
+                .into_iter()
+                .fold(finding, DoctorFinding::advise),
         );
     } else {
         findings.extend(cluster::check_cluster(
