@@ -34,7 +34,7 @@ mod tests;
 
 pub use error::TemplateError;
 pub use lookups::{names as lookup_names, problem as lookup_problem};
-pub use settings::{ReplayLookup, RunCommand, TemplateSettings, VariableScope};
+pub use settings::{ReplayLookup, RunCommand, TemplateSettings, VariableScope, expand_home};
 pub use syntax::SyntaxOptions;
 pub use templar::Templar;
 pub use template_vars::template_variables;

@@ -109,11 +109,16 @@ impl TemplateSettings {
 
     /// `~/x` below the home of whoever runs the command.
     pub fn expand_home(&self, path: &str) -> PathBuf {
-        match (path.strip_prefix('~'), self.environment.get("HOME")) {
-            (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => {
-                PathBuf::from(format!("{home}{rest}"))
-            }
-            _ => PathBuf::from(path),
+        expand_home(path, &self.environment)
+    }
+}
+
+/// `~` and `~/x` by the `HOME` of this environment. Any other path stays as it is.
+pub fn expand_home(path: &str, environment: &BTreeMap<String, String>) -> PathBuf {
+    match (path.strip_prefix('~'), environment.get("HOME")) {
+        (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => {
+            PathBuf::from(format!("{home}{rest}"))
         }
+        _ => PathBuf::from(path),
     }
 }

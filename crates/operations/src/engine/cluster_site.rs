@@ -12,6 +12,7 @@ use kopsrun_cluster::{ChangeObserver, RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, HostLink, LinkError};
 use kopsrun_journal::EventSink;
 use kopsrun_language::inventory::Inventory;
+use kopsrun_language::template::expand_home;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -121,6 +122,13 @@ impl From<LinkError> for StepFailure {
 }
 
 impl ClusterSite {
+    /// A path of the controller that a variable of `host` names. A relative one begins at the inventory's directory, `~` at the home.
+    pub(crate) fn resolve_path(&self, host: &str, path: &str) -> PathBuf {
+        let base = (self.variable)(host, "inventory_dir").unwrap_or_default();
+        // Our own path, or the operator's.
+        PathBuf::from(base).join(expand_home(path, &self.request.environment))
+    }
+
     /// The same cluster, with its inventory read again or with more hosts.
     #[must_use]
     pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Self {

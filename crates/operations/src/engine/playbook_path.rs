@@ -86,9 +86,7 @@ fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
                 "{host}: `{VARIABLE}` is {value}, but must be the path of a directory"
             ))
         })?;
-        let base = (site.variable)(&host, "inventory_dir").unwrap_or_default();
-        // Our own path, or the operator's.
-        let dir = step_directory::open(&Path::new(&base).join(path))
+        let dir = step_directory::open(&site.resolve_path(&host, path))
             .map_err(|why| why.hint(format!("the inventory variable {VARIABLE} names it")))?;
         let (other, used) = first.get_or_insert_with(|| (host.to_string(), dir.clone()));
         if *used != dir {

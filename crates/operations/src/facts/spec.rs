@@ -9,7 +9,7 @@ use crate::facts::urls;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::PORT;
 use serde_json::{Value as Json, json};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// How nodes reach the API servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,11 +73,10 @@ impl ClusterSpec {
             .hint(format!("list the control-plane hosts in '{group}' and in 'etcd', and the worker hosts in 'kube_node'")));
         }
         let value = |host: &str, name: &str| (site.value)(host, name);
-        let dir = (site.variable)(&control_plane_hosts[0], "inventory_dir").unwrap_or_default();
         let variables = ClusterVariables {
             hosts: &control_plane_hosts,
             value: &value,
-            dir: Path::new(&dir),
+            resolve_path: &|file| site.resolve_path(&control_plane_hosts[0], file),
         };
         variables.read_spec(groups::workers(site))
     }
@@ -116,8 +115,7 @@ type ReadVariable<'a> = dyn Fn(&str, &str) -> Result<Option<Json>, StepFailure> 
 struct ClusterVariables<'a> {
     hosts: &'a [String],
     value: &'a ReadVariable<'a>,
-    /// Of the inventory: relative paths begin there.
-    dir: &'a Path,
+    resolve_path: &'a dyn Fn(&str) -> PathBuf,
 }
 
 fn wrong_value(name: &str, found: &Json, expected: &str) -> StepFailure {
@@ -155,8 +153,8 @@ impl ClusterVariables<'_> {
             extra_names: self.list("supplementary_addresses_in_ssl_keys")?,
             control_plane_hosts: self.hosts.to_vec(),
             workers,
-            network_manifests: network.iter().map(|file| self.path(file)).collect(),
-            addon_manifests: addons.iter().map(|file| self.path(file)).collect(),
+            network_manifests: self.resolve_paths(&network),
+            addon_manifests: self.resolve_paths(&addons),
             cgroup_driver: self.text_or("kubelet_cgroup_driver", "systemd")?,
             cluster_overrides: self.read_cluster_overrides()?,
             kubelet_overrides: self.mapping("kubelet_configuration")?,
@@ -272,9 +270,8 @@ impl ClusterVariables<'_> {
         }
     }
 
-    fn path(&self, file: &str) -> PathBuf {
-        // Our own path, or the operator's.
-        self.dir.join(file)
+    fn resolve_paths(&self, files: &[String]) -> Vec<PathBuf> {
+        files.iter().map(|file| (self.resolve_path)(file)).collect()
     }
 }
 
@@ -288,7 +285,8 @@ impl ClusterSpec {
         let variables = ClusterVariables {
             hosts: &["cp1".to_owned(), "cp2".to_owned()],
             value: &value,
-            dir: Path::new("/site"),
+            // Our own path.
+            resolve_path: &|file| PathBuf::from("/site").join(file),
         };
         variables.read_spec(vec!["cp2".to_owned(), "w1".to_owned()])
     }
@@ -297,6 +295,24 @@ impl ClusterSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_cluster::TestCluster;
+    use std::path::Path;
+    use std::sync::Arc;
+
+    #[test]
+    fn manifests_are_found_beside_the_inventory_and_in_the_home() {
+        let mut site = TestCluster::new().cx.site.clone();
+        site.request.environment = Arc::new([("HOME".into(), "/home/ops".into())].into());
+        site.variable = Arc::new(|_, name| (name == "inventory_dir").then(|| "/site".into()));
+        site.value = Arc::new(|_, name| {
+            Ok((name == "kube_addon_manifests").then(|| json!(["a", "~/b", "/c"])))
+        });
+        let spec = ClusterSpec::read(&site).expect("a spec");
+        assert_eq!(
+            spec.addon_manifests,
+            ["/site/a", "/home/ops/b", "/c"].map(Path::new)
+        );
+    }
 
     #[test]
     fn variables_are_read_as_kubespray_has_them() {

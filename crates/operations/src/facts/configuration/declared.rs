@@ -11,7 +11,7 @@ use kopsrun_cluster::machine::layout::{
 use kopsrun_safe_types::secret::Secret;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) const FILES: &str = "kube_control_plane_files";
 pub(crate) const PATCHES: &str = "kubeadm_patches";
@@ -151,8 +151,11 @@ fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
     Ok(())
 }
 
-/// The keys are those of Ansible's `copy`. `dir`: where a relative `src` begins.
-fn parse_file(entry: &Json, dir: &Path) -> Result<DeclaredFile, StepFailure> {
+/// The keys are those of Ansible's `copy`.
+fn parse_file(
+    entry: &Json,
+    resolve_path: impl Fn(&str) -> PathBuf,
+) -> Result<DeclaredFile, StepFailure> {
     check_keys(entry, &["dest", "src", "content"])?;
     let dest = entry["dest"].as_str().filter(|dest| dest.starts_with('/'));
     let path = dest.and_then(|dest| clean_path("/", dest));
@@ -169,7 +172,7 @@ fn parse_file(entry: &Json, dir: &Path) -> Result<DeclaredFile, StepFailure> {
     }
     let content = match (&entry["src"], &entry["content"]) {
         // Our own path, or the operator's.
-        (Json::String(src), Json::Null) => std::fs::read(dir.join(src)).map_err(|error| {
+        (Json::String(src), Json::Null) => std::fs::read(resolve_path(src)).map_err(|error| {
             StepFailure::new(format!("{src} can't be read: {error}"))
                 .hint("name a file on the controller; a relative path begins at the inventory's directory")
         })?,
@@ -224,9 +227,8 @@ impl DeclaredNodeFiles {
             found.patches = select_patches(&found.patches, ComponentKind::Kubelet);
             return Ok(found);
         }
-        let dir = (site.variable)(host, "inventory_dir").unwrap_or_default();
         for (index, entry) in read_list(site, host, FILES)?.iter().enumerate() {
-            let mut file = parse_file(entry, Path::new(&dir));
+            let mut file = parse_file(entry, |src| site.resolve_path(host, src));
             if let Ok(new) = &file
                 && found.files.iter().any(|other| other.path == new.path)
             {
@@ -294,7 +296,9 @@ mod tests {
             (json!({ "dest": "/a", "src": "a", "content": "" }), "either"),
             (json!({ "dest": "/a", "src": "missing" }), "can't be read"),
         ] {
-            let text = explain(parse_file(&entry, Path::new("/nonexistent")));
+            let text = explain(parse_file(&entry, |src| {
+                Path::new("/nonexistent").join(src)
+            }));
             assert!(text.contains(expected), "{text}");
         }
     }

@@ -187,9 +187,7 @@ async fn find_bundle(
     let named = named.as_str().ok_or_else(|| {
         StepFailure::new(format!("{host}: `kube_bundle` is {named}, but must be the path of a bundle or of a directory of bundles"))
     })?;
-    let base = (cx.site.variable)(host, "inventory_dir").unwrap_or_default();
-    // Our own path, or the operator's.
-    let bundles = open_bundles(&Path::new(&base).join(named))?;
+    let bundles = open_bundles(&cx.site.resolve_path(host, named))?;
     let remote = cx.site.host(host).await?;
     let platform = MachinePlatform::read_from(&remote).await?;
     let archive = choose_bundle(&bundles, host, &platform, version)?.clone();
