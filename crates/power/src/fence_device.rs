@@ -9,7 +9,7 @@ use jiff::SignedDuration;
 use kopsrun_safe_types::secret::Secret;
 use serde::Deserialize;
 use serde_json::Value;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// BMCs have slow processors.
 const REDFISH_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
@@ -35,11 +35,11 @@ pub struct FenceDevice {
 }
 
 impl FenceDevice {
-    /// Sends nothing yet. Files are looked for in `directory`.
+    /// Sends nothing yet. `resolve_path` says where a file is that `fence` names.
     ///
     /// # Errors
     /// A key is missing, unknown or has a wrong value, or a file can't be read.
-    pub fn open(fence: &Value, directory: &Path) -> Result<Self, CloudError> {
+    pub fn open(fence: &Value, resolve_path: &dyn Fn(&str) -> PathBuf) -> Result<Self, CloudError> {
         let known = KINDS.iter().find(|keys| fence.get(keys[0]).is_some());
         let known = known.ok_or_else(|| {
             CloudError::Settings(
@@ -60,9 +60,9 @@ impl FenceDevice {
             )));
         }
         let control: Box<dyn PowerControl> = match known[0] {
-            "redfish" => Box::new(open_redfish(fence, directory)?),
+            "redfish" => Box::new(open_redfish(fence, resolve_path)?),
             "agent" => Box::new(open_agent(fence)?),
-            _ => open_cloud(&fence["cloud"], directory)?,
+            _ => open_cloud(&fence["cloud"], resolve_path)?,
         };
         Ok(Self {
             control,
@@ -89,16 +89,19 @@ fn read_text(mapping: &Value, key: &str) -> Result<String, CloudError> {
     }
 }
 
-fn read_file(directory: &Path, file: &Path) -> Result<String, CloudError> {
-    let path = directory.join(file);
+fn read_file(resolve_path: &dyn Fn(&str) -> PathBuf, file: &Path) -> Result<String, CloudError> {
+    let path = resolve_path(&file.to_string_lossy());
     std::fs::read_to_string(&path)
         .map_err(|why| CloudError::Settings(format!("{}: {why}", path.display())))
 }
 
-fn open_redfish(fence: &Value, directory: &Path) -> Result<RedfishClient, CloudError> {
+fn open_redfish(
+    fence: &Value,
+    resolve_path: &dyn Fn(&str) -> PathBuf,
+) -> Result<RedfishClient, CloudError> {
     let ca = fence
         .get("ca")
-        .map(|_| read_file(directory, read_text(fence, "ca")?.as_ref()))
+        .map(|_| read_file(resolve_path, read_text(fence, "ca")?.as_ref()))
         .transpose()?;
     let http = match (&fence["validate_certs"], &ca) {
         (Value::Null | Value::Bool(true), _) => {
@@ -136,11 +139,14 @@ fn open_agent(fence: &Value) -> Result<FenceAgent, CloudError> {
     )
 }
 
-fn open_cloud(written: &Value, directory: &Path) -> Result<Box<dyn PowerControl>, CloudError> {
+fn open_cloud(
+    written: &Value,
+    resolve_path: &dyn Fn(&str) -> PathBuf,
+) -> Result<Box<dyn PowerControl>, CloudError> {
     let cloud = CloudSettings::deserialize(written)
         .map_err(|why| CloudError::Settings(format!("`cloud`: {why}")))?;
     let [token, ca] = [cloud.token_file(), cloud.ca_file()]
-        .map(|file| file.map(|file| read_file(directory, file)).transpose());
+        .map(|file| file.map(|file| read_file(resolve_path, file)).transpose());
     let name = format!("the cloud ({})", read_text(written, "kind")?);
     Ok(cloud.open(
         name,
@@ -208,7 +214,7 @@ mod tests {
             ),
             (agent(json!({ "action": "reboot" })), "not allowed"),
         ] {
-            let why = FenceDevice::open(&fence, ".".as_ref())
+            let why = FenceDevice::open(&fence, &|path| path.into())
                 .err()
                 .expect("a refusal")
                 .to_string();

@@ -3,7 +3,7 @@
 //!
 //! ```
 //! let fence = serde_json::json!({ "agent": "fence_pve", "options": { "ip": "pve1", "plug": 105 } });
-//! let device = kopsrun_power::FenceDevice::open(&fence, ".".as_ref()).expect("valid settings");
+//! let device = kopsrun_power::FenceDevice::open(&fence, &|path| path.into()).expect("valid settings");
 //! assert_eq!(device.control.name(), "fence_pve");
 //! ```
 

@@ -86,8 +86,8 @@ impl HostPower {
         let Some(fence) = read_variable(site, host)? else {
             return Ok(None);
         };
-        let directory = (site.variable)(host, "inventory_dir").unwrap_or_default();
-        let device = FenceDevice::open(&fence, directory.as_ref()).map_err(|why| {
+        let resolve_path = |path: &str| site.resolve_path(host, path);
+        let device = FenceDevice::open(&fence, &resolve_path).map_err(|why| {
             StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}"))
                 .hint("fix it in the inventory; for examples: kopsrun node fence --help")
         })?;

@@ -171,7 +171,6 @@ fn parse_file(
         .hint("give the file another `dest`, and name that in the flag"));
     }
     let content = match (&entry["src"], &entry["content"]) {
-        // Our own path, or the operator's.
         (Json::String(src), Json::Null) => std::fs::read(resolve_path(src)).map_err(|error| {
             StepFailure::new(format!("{src} can't be read: {error}"))
                 .hint("name a file on the controller; a relative path begins at the inventory's directory")
