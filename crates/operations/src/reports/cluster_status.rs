@@ -33,8 +33,17 @@ pub const WORKER_LIMIT: Duration = Duration::from_secs(5);
 /// A backup older than this is reported as old.
 const OLD: SignedDuration = SignedDuration::from_hours(26);
 
+pub(super) const NO_CLUSTER: &str = "no cluster yet: the machines are empty";
+pub(super) const NO_CLUSTER_HINTS: [&str; 2] = [
+    "to create a new cluster: kopsrun apply",
+    "to bring a lost cluster back from a backup set instead: kopsrun rebuild SET",
+];
+
 #[derive(Serialize, Deserialize)]
 pub struct ClusterOverview {
+    /// The machines are empty.
+    #[serde(skip)]
+    pub(super) has_no_cluster: bool,
     pub kubernetes: Option<KubernetesOverview>,
     pub etcd: Option<EtcdStatus>,
     /// The certificate that ends first.
@@ -122,29 +131,9 @@ pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
     } else {
         &[]
     };
-    let (mut overview, listing) = with_certificates(site, asked, WORKER_LIMIT).await;
+    let (mut overview, _) = with_certificates(site, asked, WORKER_LIMIT).await;
     overview.workers_not_read += workers.len() - asked.len();
-    if listing.unread.is_empty() && has_no_cluster(site, &overview).await {
-        overview.problems = vec![NO_CLUSTER.to_owned()];
-        overview.advice = NO_CLUSTER_HINTS.map(str::to_owned).into();
-    }
     overview
-}
-
-pub(super) const NO_CLUSTER: &str = "no cluster yet: the machines are empty";
-pub(super) const NO_CLUSTER_HINTS: [&str; 2] = [
-    "to create a new cluster: kopsrun apply",
-    "to bring a lost cluster back from a backup set instead: kopsrun rebuild SET",
-];
-
-/// The disks are asked only when nothing has answered.
-pub(super) async fn has_no_cluster(site: &ClusterSite, overview: &ClusterOverview) -> bool {
-    overview.etcd.is_none()
-        && overview.kubernetes.is_none()
-        && overview.certificate.is_none()
-        && site.kubeconfig.is_none()
-        && !groups::control_plane_hosts(site).is_empty()
-        && Box::pin(find_cluster(site)).await == Ok(ClusterPresence::Absent)
 }
 
 /// The same, and every certificate that was seen. Those of `workers` that take longer than `limit` are left out.
@@ -191,6 +180,22 @@ pub async fn with_certificates(
     let kubernetes = kubernetes.map_err(|why| report("Kubernetes", &api_hosts(site), why));
     let etcd = etcd.map_err(|why| report("etcd", &etcd_hosts(site), why));
     let (kubernetes, etcd) = (kubernetes.ok(), etcd.ok());
+    // The disks are asked only when nothing has answered.
+    let has_no_cluster = etcd.is_none()
+        && kubernetes.is_none()
+        && listing.unread.is_empty()
+        && !listing
+            .certificates
+            .iter()
+            .any(CertificateLine::is_relied_on)
+        && site.kubeconfig.is_none()
+        && !groups::control_plane_hosts(site).is_empty()
+        && Box::pin(find_cluster(site)).await == Ok(ClusterPresence::Absent);
+    if has_no_cluster {
+        // So far they are only about etcd and Kubernetes.
+        problems = vec![NO_CLUSTER.to_owned()];
+        advice = NO_CLUSTER_HINTS.map(str::to_owned).into();
+    }
     problems.extend(kubernetes.iter().flat_map(|k| describe_unready(&k.nodes)));
     for line in listing
         .certificates
@@ -245,6 +250,7 @@ pub async fn with_certificates(
     let mut runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
     runs.retain(|run| !was_locked_out(site, run));
     let overview = ClusterOverview {
+        has_no_cluster,
         certificate: listing
             .certificates
             .iter()

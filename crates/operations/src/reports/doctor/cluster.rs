@@ -12,7 +12,7 @@ use crate::facts::etcd::status::{EtcdStatus, SPLIT_ADVICE};
 use crate::facts::node;
 use crate::ops::upgrade::is_supported_skew;
 use crate::reports::cluster_status::{
-    BackupOverview, ClusterOverview, KubernetesOverview, api_hosts, renew_kubelet_hint,
+    BackupOverview, ClusterOverview, KubernetesOverview, NO_CLUSTER, api_hosts, renew_kubelet_hint,
 };
 use crate::steps::members::find_member_host;
 use crate::tools::backup::schedule::JobOverview;
@@ -142,6 +142,9 @@ fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
 
 /// Why this couldn't be looked at.
 fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
+    if overview.has_no_cluster {
+        return NO_CLUSTER.to_owned();
+    }
     let why = problem(overview, what).unwrap_or("it can't be checked");
     why.trim().replace('\n', " ")
 }

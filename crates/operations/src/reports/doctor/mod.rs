@@ -17,7 +17,7 @@ use crate::facts::etcd;
 use crate::facts::node::api;
 use crate::facts::template::diff;
 use crate::reports::cluster_status;
-use crate::reports::cluster_status::{NO_CLUSTER, NO_CLUSTER_HINTS, has_no_cluster};
+use crate::reports::cluster_status::{NO_CLUSTER, NO_CLUSTER_HINTS};
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::kube::Node;
@@ -176,7 +176,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     }
     let looks_empty = hosts.len() == site.inventory.hosts().len()
         && findings.iter().all(|one| one.what != LAYOUT);
-    if looks_empty && has_no_cluster(site, &overview).await {
+    if looks_empty && overview.has_no_cluster {
         let finding = DoctorFinding::new(CLUSTER, "kubernetes", FindingState::Warning, NO_CLUSTER);
         findings.push(
             NO_CLUSTER_HINTS
