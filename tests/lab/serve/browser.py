@@ -1,5 +1,6 @@
 """People at the page of `kopsrun serve`: a real browser, the real cluster of a lab. Prints what it measured, and keeps it with pictures."""
 
+import contextlib
 import json
 import os
 import pty
@@ -84,7 +85,9 @@ def press_with_keyboard(page, control):
 
 
 def wait_until_done(page):
-    expect(page.locator("main p").first).to_contain_text("with exit code", timeout=400_000)
+    # A rotation restarts the control plane many times. After a timeout, the assertion shows the step that was running.
+    with contextlib.suppress(AssertionError):
+        expect(page.locator("main p").first).to_contain_text("with exit code", timeout=1_200_000)
     assert "done with exit code 0" in page.locator("main p").first.inner_text(), page.locator("main").inner_text()
 
 
