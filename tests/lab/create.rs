@@ -161,6 +161,7 @@ fn nothing_is_created_where_a_cluster_may_be() {
         .says(2, &["Start the control plane on node1"]);
     for (variables, words) in [
         ("kube_version: '1.35'", "a full version"),
+        ("dns_domian: k8s.local", "did you mean dns_domain?"),
         (
             "kube_network_manifest: missing.yml",
             "missing.yml can't be read",
@@ -183,9 +184,6 @@ fn nothing_is_created_where_a_cluster_may_be() {
         lab.set_variables(variables);
         refuses(&[words]);
     }
-    lab.set_variables("dns_domian: k8s.local");
-    lab.kopsrun(&["apply", "--plan"])
-        .says(2, &["did you mean `dns_domain`?"]);
     lab.set_variables("{}");
     lab.declare(&["node1", "node2"], &[]);
     refuses(&["1, 3 or 5"]);
