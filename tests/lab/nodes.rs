@@ -169,6 +169,16 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
         "curl -s --cacert /etc/kubernetes/ssl/ca.crt https://10.99.0.17:10250/",
     );
     lab.kopsrun(&add).says(0, &["node7: Ready"]);
+    // As after a kill between the starts of the kubelet and of kube-proxy.
+    lab.sh(
+        "node7",
+        "systemctl disable --now kube-proxy; touch /run/kopsrun-prepared",
+    );
+    lab.succeed(&add);
+    lab.sh(
+        "node7",
+        "systemctl is-active kube-proxy && systemctl is-enabled kube-proxy",
+    );
     let is_proven = |run: &PathBuf| {
         fs::read_to_string(run.join("events.jsonl"))
             .expect("a record")
@@ -450,6 +460,8 @@ fn a_node_whose_pods_reach_nobody_is_not_let_in() {
     edit_kubelets("/registerWithTaints/d");
     // A scheduler that is down is no fault of the new node.
     lab.sh("node1", "systemctl stop kube-scheduler");
+    // For five seconds its Lease still looks renewed.
+    std::thread::sleep(std::time::Duration::from_secs(6));
     lab.kopsrun(&["add-node", "node8", "--yes"]).says(
         0,
         &[
@@ -459,6 +471,17 @@ fn a_node_whose_pods_reach_nobody_is_not_let_in() {
         ],
     );
     lab.sh("node1", "systemctl start kube-scheduler");
+    // A node that is in service fails the test too.
+    lab.sh("node8", "iptables -t mangle -P FORWARD DROP");
+    arrange(
+        lab,
+        &["node1"],
+        &["node4", "node5", "node6", "node8"],
+        &[("node8", "      node_labels: {disk: ssd}\n")],
+    );
+    lab.kopsrun(&["add-node", "node8", "--yes", "--ready-timeout", "25s"])
+        .says(2, &["a test pod doesn't reach", "stays in the cluster"]);
+    lab.sh("node8", "iptables -t mangle -P FORWARD ACCEPT");
     is_whole(
         &cluster,
         &[&ONE_PLANE[..], &["node8"]].concat(),

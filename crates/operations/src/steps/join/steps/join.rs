@@ -17,14 +17,31 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::Node;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use serde_json::json;
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// With places among the new nodes.
-type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
+struct JoiningNodes {
+    node_join: Arc<JoinContext>,
+    /// Places among the new nodes.
+    who: Range<usize>,
+    /// A node that is in service has no cordon by which the check could tell.
+    has_failed_probe: AtomicBool,
+}
 
-pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedStep {
-    let (node_join, who) = &nodes;
+impl JoiningNodes {
+    fn new_nodes(&self) -> &[NewNode] {
+        &self.node_join.new_nodes[self.who.clone()]
+    }
+}
+
+pub(super) fn step(
+    id: &str,
+    hosts: &[String],
+    node_join: &Arc<JoinContext>,
+    who: Range<usize>,
+) -> SharedStep {
     let how = match node_join.provisioner {
         NodeProvisioner::Kubeadm => "run kubeadm join with a temporary token",
         NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
@@ -41,11 +58,18 @@ pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedSte
             "{how}, set labels and taints, wait until it is healthy"
         ))
         .undo(undo)
-        .bind_context(&Arc::new(nodes))
+        .bind_context(&Arc::new(JoiningNodes {
+            node_join: Arc::clone(node_join),
+            who,
+            has_failed_probe: AtomicBool::new(false),
+        }))
 }
 
-async fn check((node_join, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
-    let new_nodes = &node_join.new_nodes[who.clone()];
+async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
+    if nodes.has_failed_probe.load(Ordering::Relaxed) {
+        return Ok(StepCheck::Needed);
+    }
+    let (node_join, new_nodes) = (&nodes.node_join, nodes.new_nodes());
     for new_node in new_nodes {
         // A run that was killed just after the kubelet's start leaves a node that is Ready, without a cordon and without a test.
         if node_join.unmet_condition(new_node).await?.is_some()
@@ -61,16 +85,17 @@ async fn check((node_join, who): &JoiningNodes) -> Result<StepCheck, StepFailure
     )))
 }
 
-async fn run((node_join, who): &JoiningNodes) -> Result<(), StepFailure> {
-    let each = node_join.new_nodes[who.clone()]
+async fn run(nodes: &JoiningNodes) -> Result<(), StepFailure> {
+    let each = nodes
+        .new_nodes()
         .iter()
-        .map(|new_node| node_join.join_one(new_node));
+        .map(|new_node| nodes.node_join.join_one(new_node, &nodes.has_failed_probe));
     // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
     join_all(each).await.into_iter().collect()
 }
 
-async fn undo((node_join, who): &JoiningNodes) -> Result<String, StepFailure> {
-    node_join.undo_join(&node_join.new_nodes[who.clone()]).await
+async fn undo(nodes: &JoiningNodes) -> Result<String, StepFailure> {
+    nodes.node_join.undo_join(nodes.new_nodes()).await
 }
 
 impl JoinContext {
@@ -92,7 +117,11 @@ impl JoinContext {
             .await
     }
 
-    async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn join_one(
+        &self,
+        new_node: &NewNode,
+        has_failed_probe: &AtomicBool,
+    ) -> Result<(), StepFailure> {
         self.register_node(new_node).await?;
         // All waits share `--ready-timeout`.
         let begin = Instant::now();
@@ -149,6 +178,7 @@ impl JoinContext {
                     probe.verify_target(target, time_left(), None).await
                 };
                 let (settled, tested) = tokio::join!(settle, test);
+                has_failed_probe.fetch_or(tested.is_err(), Ordering::Relaxed);
                 settled.and(tested)?;
                 maintenance_cordon::release(&self.kube, name).await?;
                 // A pod that every node needs may have come late.

@@ -10,13 +10,12 @@ use super::join_context::NewNode;
 use crate::engine::PlanPart;
 use crate::steps::order::NodeParts;
 use crate::steps::route::move_endpoint;
-use std::sync::Arc;
 
 impl JoinFindings {
     /// The steps by which the hosts become nodes. The cluster notices nothing of the first ones.
     pub(crate) fn plan_parts(&self) -> NodeParts {
         let (node_join, hosts) = (&self.context, &self.hosts);
-        let join = |id: &str, range| join::step(id, hosts, (Arc::clone(node_join), range));
+        let join = |id: &str, range| join::step(id, hosts, node_join, range);
         let first = hosts
             .first()
             .map(|host| join(&format!("join-{host}"), 0..1));

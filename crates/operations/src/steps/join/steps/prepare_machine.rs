@@ -152,7 +152,10 @@ impl JoinContext {
             &new_node.plan.packages,
             &new_node.plan.files,
         );
-        new_node.remote.remove(PROVEN).await?;
+        // On a node, the file says that its join is not finished.
+        if self.node_of(new_node).await?.is_none() {
+            new_node.remote.remove(PROVEN).await?;
+        }
         package_manager::wait_until_free(&new_node.remote, self.cx.wait()).await?;
         self.install_from_bundle(new_node).await?;
         self.place_files(new_node, &packages.sources).await?;

@@ -6,6 +6,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::host::read_unit_log;
+use crate::facts::machine::read_machine;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::compare_files::compare_contents;
@@ -76,9 +77,13 @@ impl JoinContext {
     async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let name = &new_node.who.name;
         let node = self.node_of(new_node).await?;
-        let is_new = node.as_ref().is_none_or(is_joining);
+        // A run that was killed just after the kubelet's start has set no cordon.
+        let is_new =
+            node.as_ref().is_none_or(is_joining) || new_node.remote.stat(PROVEN).await?.is_some();
         if !node.is_some_and(|node| is_ready(&node)) {
             self.start_kubelet(new_node).await?;
+        } else if is_new && !self.is_kubesprays() {
+            self.start_stopped_services(new_node).await?;
         }
         self.appears(new_node).await?;
         // Before it is ready and gets pods that aren't meant for it. What is in service stays there.
@@ -129,6 +134,19 @@ impl JoinContext {
             }
         }
         Ok(())
+    }
+
+    /// A node is Ready with its kubelet alone, also where a killed run has not started kube-proxy.
+    async fn start_stopped_services(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let machine = read_machine(&new_node.remote).await?;
+        let is_running = |name: &str| {
+            machine
+                .components
+                .iter()
+                .any(|one| one.kind.program() == name && one.process.is_some())
+        };
+        let stopped = self.peer.services.iter().filter(|name| !is_running(name));
+        self.start_services(new_node, stopped.collect()).await
     }
 
     async fn start_services(
