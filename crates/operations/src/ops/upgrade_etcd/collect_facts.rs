@@ -188,7 +188,10 @@ pub(super) async fn check_hosts(
     for member @ UpgradedMember { host, running, .. } in &etcd_upgrade.members {
         let (name, file) = (&host.remote.name, &host.settings.file);
         host.service.check_restart(name)?;
-        if goal.minor >= 6 && running.is_some_and(|now| now.minor < 6) {
+        if goal.minor >= 6
+            && running.is_some_and(|now| now.minor < 6)
+            && !member.is_restarting_with(route[0])
+        {
             let stored = stored_members::read(etcd_upgrade, member)
                 .await?
                 .differences;

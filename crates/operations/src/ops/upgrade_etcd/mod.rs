@@ -57,6 +57,16 @@ struct UpgradedMember {
     serves_api: bool,
 }
 
+impl UpgradedMember {
+    /// A killed run has given it this version, which doesn't run yet. A pod that still answers is stopped by its kubelet at any moment.
+    fn is_restarting_with(&self, version: ReleaseVersion) -> bool {
+        self.host.version >= Some(version)
+            && self
+                .running
+                .is_none_or(|now| self.host.service.pod && now < version)
+    }
+}
+
 struct EtcdUpgrade {
     cx: RunContext,
     etcd: EtcdCluster,

@@ -62,6 +62,25 @@ fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
 }
 
 #[test]
+fn no_drill_waits_for_a_pod_whose_manifest_has_the_release_already() {
+    let (cluster, goal) = (TestCluster::new(), version("3.6.5"));
+    for (is_pod, first) in [(true, "node1-3.6.5"), (false, "drill-3.6.5")] {
+        let mut members = [1, 2, 3].map(|id| make_member(&cluster, id));
+        members[0].host.version = Some(goal);
+        members[0].host.service.pod = is_pod;
+        let upgrade = Arc::new(EtcdUpgrade {
+            cx: cluster.cx.clone(),
+            etcd: EtcdCluster::default(),
+            members: members.into(),
+            releases: BTreeMap::new(),
+            limit: Duration::ZERO,
+            events: None,
+        });
+        assert_eq!(steps::upgrade_members(&upgrade, goal)[0].id(), first);
+    }
+}
+
+#[test]
 fn both_clusters_take_a_release_before_either_takes_the_next() {
     let cluster = TestCluster::new();
     let make_upgrade = |site, events| {

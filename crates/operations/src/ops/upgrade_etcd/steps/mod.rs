@@ -173,7 +173,7 @@ pub(super) fn upgrade_members(
     let members = || etcd_upgrade.members.iter();
     // A member that is down in the middle of its upgrade can't wait for that. Events are in no backup.
     let has_drill = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
-        && members().all(|member| member.running.is_some() || member.host.version < Some(version));
+        && !members().any(|member| member.is_restarting_with(version));
     let mut steps = Vec::from_iter(has_drill.then(|| drill::step(&with(0))));
     let behind = members()
         .enumerate()

@@ -38,7 +38,10 @@ async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
     let change = async {
         // A run that goes on mustn't pass what stopped the one before it.
-        if of.running_version().await.is_some() {
+        let running = of.running_version().await;
+        if running
+            .is_some_and(|now| now >= of.version || !of.member().is_restarting_with(of.version))
+        {
             verify::check_equal_data(of).await?;
         }
         let before = format!("before-{}", of.version);
