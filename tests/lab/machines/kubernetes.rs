@@ -304,6 +304,9 @@ impl ReplicaWatch {
                     let lines = BufReader::new(output.expect("its output")).lines();
                     for line in lines.map_while(Result::ok) {
                         let count = line.parse().unwrap_or(0);
+                        if count < 2 {
+                            eprintln!("{}: only {count} replicas", jiff::Timestamp::now());
+                        }
                         seen.lock().expect("what was seen").push(count);
                     }
                     let mut child = of.lock().expect("a child");
