@@ -95,7 +95,14 @@ impl EtcdPrograms {
             return Ok(None);
         }
         let download = async {
-            for name in ["etcd", restorer] {
+            // Hosts that run etcd from an image have their etcdctl in it.
+            let has_client = restorer != "etcdctl"
+                && !dir.starts_with(UNPACKED_PROGRAMS)
+                && remote.stat(&format!("{dir}/etcdctl")).await?.is_some();
+            for name in ["etcd", restorer]
+                .into_iter()
+                .chain(has_client.then_some("etcdctl"))
+            {
                 download_binary(remote, &format!("{dir}/{name}"), &into.entry(name)).await?;
             }
             Ok::<_, StepFailure>(())

@@ -227,6 +227,12 @@ impl RestoreHost {
                 own.can_start_from(programs.version) && of.is_none_or(|of| own.can_start_from(of))
             });
         if !keeps_own {
+            // Without it, no later drill can run on this host.
+            let client = programs.etcd.with_file_name("etcdctl");
+            if client != programs.restorer && client.is_file() {
+                self.bring
+                    .push((client, format!("{}/etcdctl", self.beside)));
+            }
             self.bring
                 .push((programs.etcd.clone(), self.program.clone()));
         }

@@ -57,7 +57,8 @@ pub(crate) async fn place(
             there.join(", ")
         ),
     })
-    .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR"))
+    .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR")
+    .hint("or put etcdctl and etcdutl beside etcd on an etcd host"))
 }
 
 /// The first node that has an etcd for such data.
