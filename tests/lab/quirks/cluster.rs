@@ -168,10 +168,16 @@ impl<'a> QuirkyCluster<'a> {
 
     /// As [`Self::find_faults`], with time for an election.
     pub fn await_health(&self) -> Vec<String> {
+        // With two manifests for one pod, members are away for longer at times, also without any operation.
+        let seconds = if self.row.has("manifest-copy") {
+            60
+        } else {
+            15
+        };
         let began = Instant::now();
         loop {
             let faults = self.find_faults();
-            if faults.is_empty() || began.elapsed() > Duration::from_secs(15) {
+            if faults.is_empty() || began.elapsed() > Duration::from_secs(seconds) {
                 return faults;
             }
             std::thread::sleep(Duration::from_millis(500));
