@@ -206,11 +206,20 @@ impl<'a> ComponentWatch<'a> {
             }))
         };
         let late = |why| self.fail(&format!("doesn't work after {} s: {why}", limit.as_secs()));
-        self.node
-            .cx
-            .wait()
+        let wait = self.node.cx.wait();
+        let mut waited = wait
             .until(&self.describe(), (PAUSE, limit), look, late)
-            .await
+            .await;
+        // On a slow machine the limit comes before the last start, and the kubelet removes the log after the rollback.
+        if let Err(why) = &mut waited
+            && let Ok(Some(log)) = self.read_crash(1).await
+        {
+            let error = describe_last_error(&log);
+            if !why.message.contains(&*error) {
+                why.hints.push(format!("its log says: {error}"));
+            }
+        }
+        waited
     }
 
     pub(super) async fn wait_for_crash(&self) -> StepFailure {
@@ -223,7 +232,7 @@ impl<'a> ComponentWatch<'a> {
     }
 
     async fn require_no_crash(&self) -> Result<(), StepFailure> {
-        match self.read_crash().await? {
+        match self.read_crash(MOST_STARTS).await? {
             Some(log) => Err(self.fail(&format!(
                 "ends after each start: {}",
                 describe_last_error(&log)
@@ -244,8 +253,8 @@ impl<'a> ComponentWatch<'a> {
         StepFailure::new(format!("with the new settings, {} {why}", self.describe()))
     }
 
-    /// The end of its log, if it has crashed.
-    async fn read_crash(&self) -> Result<Option<String>, StepFailure> {
+    /// The end of its log, if its unit has crashed, or its pod was started so many times.
+    async fn read_crash(&self, starts: usize) -> Result<Option<String>, StepFailure> {
         let remote = self.node.remote;
         if let Some(unit) = self.before.supervisor.unit() {
             // A restart by hand sets the counter back.
@@ -276,7 +285,7 @@ impl<'a> ComponentWatch<'a> {
             .iter()
             .filter_map(number)
             .max()
-            .is_none_or(|last| last + 1 < first + MOST_STARTS)
+            .is_none_or(|last| last + 1 < first + starts)
         {
             return Ok(None);
         }
