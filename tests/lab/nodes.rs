@@ -169,6 +169,12 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
         "curl -s --cacert /etc/kubernetes/ssl/ca.crt https://10.99.0.17:10250/",
     );
     lab.kopsrun(&add).says(0, &["node7: Ready"]);
+    let is_proven = |run: &PathBuf| {
+        fs::read_to_string(run.join("events.jsonl"))
+            .expect("a record")
+            .contains("a test pod ran, resolved a name")
+    };
+    assert!(lab.runs().iter().any(is_proven));
     // As after a kill between the starts of the kubelet and of kube-proxy.
     lab.sh(
         "node7",
@@ -179,12 +185,6 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
         "node7",
         "systemctl is-active kube-proxy && systemctl is-enabled kube-proxy",
     );
-    let is_proven = |run: &PathBuf| {
-        fs::read_to_string(run.join("events.jsonl"))
-            .expect("a record")
-            .contains("a test pod ran, resolved a name")
-    };
-    assert!(lab.runs().iter().any(is_proven));
     whenever_it_is_killed(
         lab,
         &["add-node", "node8", "--yes"],
