@@ -63,6 +63,17 @@ impl EtcdSettings {
         self.list("INITIAL_ADVERTISE_PEER_URLS")
     }
 
+    /// Returns the certificate file and the URLs of the client port and of the peer port. A port without a file is left out: it has no TLS,
+    /// or a certificate that etcd has made itself (auto-tls).
+    pub fn served_certificates(&self) -> impl Iterator<Item = (&str, Vec<String>)> {
+        [
+            ("CERT_FILE", self.client_urls()),
+            ("PEER_CERT_FILE", self.peer_urls()),
+        ]
+        .into_iter()
+        .filter_map(|(name, urls)| Some((self.get(name)?, urls)))
+    }
+
     fn list(&self, name: &str) -> Vec<String> {
         self.get(name)
             .map(|urls| urls.split(',').map(|u| u.trim().to_owned()).collect())

@@ -152,13 +152,7 @@ impl RenewContext {
         let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
             return Ok(None);
         };
-        for (file, urls) in [
-            ("CERT_FILE", settings.client_urls()),
-            ("PEER_CERT_FILE", settings.peer_urls()),
-        ] {
-            let Some(path) = settings.get(file) else {
-                continue;
-            };
+        for (path, urls) in settings.served_certificates() {
             if !self.paths(&remote.name).contains(&path) {
                 continue;
             }

@@ -81,16 +81,8 @@ fn list_ports(machine: MachineModel, has_kubernetes: bool) -> Vec<TlsPort> {
         .chain(events::find_member(&etcd))
         .filter(|one| one.state.is_in_use())
     {
-        let settings = &instance.settings;
-        let listeners = [
-            ("CERT_FILE", settings.client_urls()),
-            ("PEER_CERT_FILE", settings.peer_urls()),
-        ];
-        // Without that file, etcd has made its own certificate (auto-tls), and the port knows no CA.
-        let with_file = listeners
-            .into_iter()
-            .filter(|(name, _)| settings.get(name).is_some());
-        for url in with_file.flat_map(|(_, urls)| urls) {
+        let served = instance.settings.served_certificates();
+        for url in served.flat_map(|(_, urls)| urls) {
             let port = |(address, number): (&str, u16)| TlsPort {
                 kind: ComponentKind::Etcd,
                 address: address.to_owned(),
