@@ -171,8 +171,14 @@ async fn a_failure_before_the_point_of_no_return_unwinds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_live_state_wins_over_a_lost_answer() {
-    for id in IDS {
+async fn a_failure_counts_although_the_check_passes_afterwards() {
+    let ends = [
+        RunEnd::Unwound,
+        RunEnd::Unwound,
+        RunEnd::Stuck,
+        RunEnd::Stuck,
+    ];
+    for (id, end) in IDS.into_iter().zip(ends) {
         let root = tempfile::tempdir().expect("a directory");
         let world = Arc::default();
         let ended = play(
@@ -186,7 +192,30 @@ async fn the_live_state_wins_over_a_lost_answer() {
             }),
         )
         .await;
-        assert_eq!(ended.end, RunEnd::Done, "{id}");
+        assert_eq!(ended.end, end, "{id}");
+        let (step, failure) = ended.failure.expect("a failure");
+        assert_eq!((step.as_str(), failure.message.as_str()), (id, "it broke"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_tolerates_a_lost_answer_believes_its_check() {
+    async fn check(step: &SharedStep) -> Result<StepCheck, StepFailure> {
+        step.check().await
+    }
+    async fn run(step: &SharedStep) -> Result<(), StepFailure> {
+        step.run().await
+    }
+    for (fault, end) in [
+        (InjectedFault::After, RunEnd::Done),
+        (InjectedFault::Before, RunEnd::Unwound),
+    ] {
+        let root = tempfile::tempdir().expect("a directory");
+        let inner = steps(&Arc::default(), |_| fault).remove(0);
+        let step = step::StepDefinition::new("a", check, run)
+            .tolerate_lost_answer()
+            .bind_context(&Arc::new(inner));
+        assert_eq!(play(root.path(), &[step]).await.end, end);
     }
 }
 

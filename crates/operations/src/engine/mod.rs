@@ -150,7 +150,7 @@ pub trait OperationStep: Send + Sync {
 
     fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>>;
 
-    /// Reach the goal. Its success is believed only when `check` confirms it.
+    /// Reach the goal. Its success is believed only when `check` confirms it. Its failure always counts: it may test more than `check` does.
     fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>>;
 
     /// Take back what `run` did, or find that there is nothing. None: it leaves nothing behind that matters.
@@ -264,24 +264,21 @@ async fn run_step(
         StepCheck::Blocked(why) => return Err(why),
         StepCheck::Needed => {}
     }
-    let ran = step.run().await;
+    step.run().await?;
     let mut now = step.check().await;
     // What was done may show a moment later: another server is asked that is behind, or one is about to start.
     let mut wait = WaitControl { sink, stop: None }.begin("the result to show");
     for _ in 0..LOOKS {
-        if ran.is_err() || !matches!(now, Ok(StepCheck::Needed) | Err(_)) {
+        if !matches!(now, Ok(StepCheck::Needed) | Err(_)) {
             break;
         }
         wait.pause(PAUSE, "").await?;
         now = step.check().await;
     }
-    // An answer that was lost on the way, or a half that turns out to be whole: the live state knows.
-    match (now, ran) {
-        (Ok(StepCheck::Done(how)), _) => Ok((StepOutcome::Done, how)),
-        (_, Err(failure)) | (Ok(StepCheck::Blocked(failure)) | Err(failure), Ok(())) => {
-            Err(failure)
-        }
-        (Ok(StepCheck::Needed), Ok(())) => Err(StepFailure::new(format!(
+    match now? {
+        StepCheck::Done(how) => Ok((StepOutcome::Done, how)),
+        StepCheck::Blocked(failure) => Err(failure),
+        StepCheck::Needed => Err(StepFailure::new(format!(
             "'{}' ran without an error, but the check afterwards shows that it is not done",
             step.title()
         ))),

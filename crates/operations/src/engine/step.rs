@@ -35,6 +35,7 @@ pub(crate) struct StepDefinition<C> {
     functions: StepWork<C>,
     undo: Option<BoxedFunction<C, String>>,
     has_undo: fn(&C) -> bool,
+    tolerates_lost_answer: bool,
 }
 
 impl<C: Send + Sync + 'static> StepDefinition<C> {
@@ -65,6 +66,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
             functions,
             undo: None,
             has_undo: |_| true,
+            tolerates_lost_answer: false,
         }
     }
 
@@ -87,6 +89,12 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
     /// For one of many steps alike, of which those that are done stay so.
     pub(crate) fn undo_only_if(mut self, is_half_way: fn(&C) -> bool) -> Self {
         self.has_undo = is_half_way;
+        self
+    }
+
+    /// An error of `run` doesn't count if `check` then says that the step is done. Only for a step whose `check` sees the whole result of `run`.
+    pub(crate) fn tolerate_lost_answer(mut self) -> Self {
+        self.tolerates_lost_answer = true;
         self
     }
 
@@ -134,7 +142,17 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
 
     fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
         match &self.0.functions {
-            StepWork::Checked(_, run) => run.call(&self.1),
+            StepWork::Checked(check, run) => Box::pin(async {
+                let ran = run.call(&self.1).await;
+                if let Err(why) = &ran
+                    && self.0.tolerates_lost_answer
+                    && let Ok(StepCheck::Done(_)) = check.call(&self.1).await
+                {
+                    tracing::debug!("the step is done in spite of: {why}");
+                    return Ok(());
+                }
+                ran
+            }),
             StepWork::Once(run, result) => Box::pin(async {
                 let text = run.call(&self.1).await?;
                 result.get_or_init(|| text);

@@ -34,7 +34,6 @@ impl RemoveFindings {
             node: facts.node.clone(),
             remote: None,
             is_retired: false,
-            missing_pods: std::sync::OnceLock::new(),
             plane: facts.plane,
             etcd_units: Vec::new(),
             membership: facts.membership.as_ref().map(|_| EtcdMembership {

@@ -41,7 +41,7 @@ use kopsrun_cluster::kube::{
     KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, ready,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The verbs, as runs record them.
@@ -90,8 +90,6 @@ pub(crate) struct RemoveContext {
     remote: Option<RemoteHost>,
     /// The node doesn't come back.
     is_retired: bool,
-    /// The evicted pods have not come back. An empty node would look drained, and the next steps would remove it.
-    missing_pods: OnceLock<StepFailure>,
     /// It is of the control plane.
     plane: bool,
     /// The units of its etcd members, without `.service`.
@@ -230,7 +228,6 @@ pub(crate) async fn observe(
         remote,
         etcd_units,
         is_retired: options.goal == RemoveGoal::Remove && !losses::comes_back(&options),
-        missing_pods: OnceLock::new(),
         plane: facts.plane || facts.member,
         membership,
         drain: options.drain.clone(),

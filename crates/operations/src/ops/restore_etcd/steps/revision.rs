@@ -10,6 +10,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
         "raise the revision above any that may have been lost, and compact the history before it";
     StepDefinition::new("revision", check, run)
+        .tolerate_lost_answer()
         .title("Raise the etcd revision so watchers resync")
         .sentence(sentence)
 }

@@ -16,6 +16,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
         "start all members and wait until each answers a linearizable read with its new id";
     StepDefinition::new("start", check, run)
+        .tolerate_lost_answer()
         .title("Start all etcd members together")
         .sentence(sentence)
         .point_of_no_return()

@@ -15,6 +15,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) fn step() -> StepDefinition<ColdstartContext> {
     StepDefinition::new("start", check, run)
+        .tolerate_lost_answer()
         .title("Start all etcd members together")
         .sentence("start and enable etcd on all hosts with data, then wait for quorum")
 }

@@ -19,15 +19,12 @@ use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use serde_json::json;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 struct JoiningNodes {
     node_join: Arc<JoinContext>,
     /// Places among the new nodes.
     who: Range<usize>,
-    /// A node that is in service has no cordon by which the check could tell.
-    has_failed_probe: AtomicBool,
 }
 
 impl JoiningNodes {
@@ -61,14 +58,10 @@ pub(super) fn step(
         .bind_context(&Arc::new(JoiningNodes {
             node_join: Arc::clone(node_join),
             who,
-            has_failed_probe: AtomicBool::new(false),
         }))
 }
 
 async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
-    if nodes.has_failed_probe.load(Ordering::Relaxed) {
-        return Ok(StepCheck::Needed);
-    }
     let (node_join, new_nodes) = (&nodes.node_join, nodes.new_nodes());
     for new_node in new_nodes {
         // A run that was killed just after the kubelet's start leaves a node that is Ready, without a cordon and without a test.
@@ -89,7 +82,7 @@ async fn run(nodes: &JoiningNodes) -> Result<(), StepFailure> {
     let each = nodes
         .new_nodes()
         .iter()
-        .map(|new_node| nodes.node_join.join_one(new_node, &nodes.has_failed_probe));
+        .map(|new_node| nodes.node_join.join_one(new_node));
     // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
     join_all(each).await.into_iter().collect()
 }
@@ -117,11 +110,7 @@ impl JoinContext {
             .await
     }
 
-    async fn join_one(
-        &self,
-        new_node: &NewNode,
-        has_failed_probe: &AtomicBool,
-    ) -> Result<(), StepFailure> {
+    async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         self.register_node(new_node).await?;
         // All waits share `--ready-timeout`.
         let begin = Instant::now();
@@ -178,7 +167,6 @@ impl JoinContext {
                     probe.verify_target(target, time_left(), None).await
                 };
                 let (settled, tested) = tokio::join!(settle, test);
-                has_failed_probe.fetch_or(tested.is_err(), Ordering::Relaxed);
                 settled.and(tested)?;
                 maintenance_cordon::release(&self.kube, name).await?;
                 // A pod that every node needs may have come late.

@@ -20,6 +20,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     } = names;
     let sentence = format!("add a learner (non-voting member) with peer URL {address}");
     StepDefinition::new(STEP.id, check, run)
+        .tolerate_lost_answer()
         .title(format!("Add {target} as a learner"))
         .sentence(sentence)
         .undo(undo)

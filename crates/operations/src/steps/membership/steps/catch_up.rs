@@ -24,6 +24,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { target, .. } = names;
     let sentence = format!("wait until {target} has caught up with the leader's raft log");
     StepDefinition::new(STEP.id, check, run)
+        .tolerate_lost_answer()
         .title(format!("Wait until {target} has caught up"))
         .sentence(sentence)
 }

@@ -17,6 +17,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let sentence =
         format!("promote the learner on {target} to a voter, which counts towards quorum");
     StepDefinition::new(STEP.id, check, run)
+        .tolerate_lost_answer()
         .title(format!("Promote {target} to a voter"))
         .sentence(sentence)
         .point_of_no_return()

@@ -27,6 +27,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { target, .. } = names;
     let sentence = format!("start etcd on {target} with the initial cluster state 'existing'");
     StepDefinition::new(STEP.id, check, run)
+        .tolerate_lost_answer()
         .title(format!("Start etcd on {target}"))
         .sentence(sentence)
         .undo(undo)

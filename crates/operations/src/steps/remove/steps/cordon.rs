@@ -10,6 +10,7 @@ use kopsrun_cluster::kube::cordoned_by;
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("mark {node} unschedulable, so that it gets no new pods");
     StepDefinition::new("cordon", check, run)
+        .tolerate_lost_answer()
         .title(format!("Cordon {node}"))
         .sentence(sentence)
         .undo(undo)

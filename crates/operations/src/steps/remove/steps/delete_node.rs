@@ -11,6 +11,7 @@ use std::time::Duration;
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("delete the Node object {node} from Kubernetes");
     StepDefinition::new("delete-node", check, run)
+        .tolerate_lost_answer()
         .title(format!("Delete the node {node}"))
         .sentence(sentence)
         .point_of_no_return()

@@ -22,9 +22,6 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    if let Some(why) = removal.missing_pods.get() {
-        return Ok(StepCheck::Blocked(why.clone()));
-    }
     let settings = &removal.drain;
     Ok(
         match drain::count_remaining_pods(&removal.kube, &removal.node, settings).await? {
@@ -55,7 +52,5 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let names = BTreeSet::from_iter(pods.filter_map(workload_name));
     let limit = Duration::from_secs(settings.timeout).max(START);
     let otherwise = format!("{} is not removed", removal.node);
-    outcome::wait_for_workloads(&removal.cx, &removal.kube, &names, limit, &otherwise)
-        .await
-        .map_err(|why| removal.missing_pods.get_or_init(|| why).clone())
+    outcome::wait_for_workloads(&removal.cx, &removal.kube, &names, limit, &otherwise).await
 }

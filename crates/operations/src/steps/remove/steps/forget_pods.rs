@@ -10,6 +10,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         "force-delete the pods of the dead machine of {node}, so that their controllers recreate them elsewhere"
     );
     StepDefinition::new("forget-pods", super::evict_pods::check, run)
+        .tolerate_lost_answer()
         .title(format!("Force-delete the pods of {node}"))
         .sentence(sentence)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = "wait until no volume is attached to the node";
     StepDefinition::new("volumes", check, run)
+        .tolerate_lost_answer()
         .title(format!("Wait for volumes to detach from {node}"))
         .sentence(sentence)
 }
