@@ -299,6 +299,8 @@ fn recover(cell: MatrixCell) {
         lab.run(&["replace", "node2"]);
         // It ends with a problem that is left: the dead node.
         cell.carry_out(&format!("{line} --fenced node3"), 2);
+        // A node that still counts as Ready when the run begins would be the run's own damage.
+        cell.power_off("node4");
         lab.run(&["replace", "node3", "node4"]);
     } else {
         lab.run(&["replace", "node2", "node3"]);
