@@ -7,10 +7,10 @@
 )]
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::kubernetes::OLD;
 use crate::machines::kubernetes::{
     KubeCluster, NODES, ONE_PLANE, ObjectWriter, PLANES, ReplicaWatch,
 };
+use crate::machines::kubernetes::{NEW, OLD};
 use crate::machines::{KillMoment, TestLab, every_step, some_of};
 use std::fs;
 use std::path::PathBuf;
@@ -434,6 +434,48 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a control plane's removal");
     assert_eq!(backends(), "10.99.0.12 10.99.0.13 10.99.0.19");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn an_api_server_that_stays_down_stops_each_later_run() {
+    let cluster = KubeCluster::on("sleeping", NEW, &NODES[..4]);
+    let lab = &cluster.0;
+    let drop_ins = "/etc/systemd/system/kube-apiserver.service.d";
+    let plant = format!(
+        "mkdir -p {drop_ins}; printf '[Service]\\nExecStartPre=/bin/false\\n' >{drop_ins}/fault.conf; systemctl daemon-reload"
+    );
+    for host in ["node1", "node2"] {
+        lab.sh(host, &plant);
+    }
+    // A healthy member of three may not leave.
+    lab.sh("node3", "systemctl stop etcd");
+    let process = || lab.sh("node2", "systemctl show -p MainPID kube-apiserver");
+    let before = process();
+    let remove = [
+        "remove-node",
+        "node3",
+        "--yes",
+        "--force",
+        "--without-backup",
+    ];
+    for _ in 0..2 {
+        lab.kopsrun(&remove).says(3, &["node1", "kube-apiserver"]);
+        assert_eq!(process(), before);
+    }
+    for host in ["node1", "node2"] {
+        lab.sh(
+            host,
+            &format!("rm {drop_ins}/fault.conf; systemctl daemon-reload"),
+        );
+    }
+    lab.succeed(&remove);
+    for host in ["node1", "node2"] {
+        let running = lab.sh(host, "pgrep -ax kube-apiserver");
+        assert!(!running.contains("10.99.0.13:2379"), "{running}");
+    }
+    ClusterCheck::new(&cluster, &PLANES[..2], &["node1", "node2", "node4"])
+        .assert_healthy("a repaired API server");
 }
 
 #[test]

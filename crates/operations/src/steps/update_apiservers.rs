@@ -22,6 +22,8 @@ use std::time::Duration;
 const FLAG: &str = "--etcd-servers=";
 /// In `--etcd-servers-overrides`, where semicolons part the servers of one resource.
 const EVENTS: &str = "/events#";
+/// On a host from the change of its list until its API server is ready. A later run must not pass over one that didn't come back.
+const RESTART_DUE: &str = "/run/kopsrun-etcd-servers";
 const SERVES: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -175,7 +177,7 @@ impl UpdateApiServers {
         })
     }
 
-    /// The file of this host that names others.
+    /// The file of this host that names others, or with which its API server has yet to start.
     async fn outdated_file(
         &self,
         host: &str,
@@ -189,17 +191,16 @@ impl UpdateApiServers {
         else {
             return Ok(None);
         };
-        if !self.has_new_address && !is_outdated(&self.cx.site, host, &machine, &members.main) {
-            return Ok(None);
-        }
+        let is_due = remote.stat(RESTART_DUE).await?.is_some();
+        let may_rewrite =
+            self.has_new_address || is_outdated(&self.cx.site, host, &machine, &members.main);
         // A later file overrides an earlier one.
         let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
             return Ok(None);
         };
-        // A run that was killed may have written the file and not seen the new one start.
-        let is_old = is_behind(&list_arguments(&machine), members);
-        let Some(text) = rewrite_etcd_servers(text, members).or(is_old.then(|| text.clone()))
-        else {
+        let is_old = is_due || may_rewrite && is_behind(&list_arguments(&machine), members);
+        let rewritten = rewrite_etcd_servers(text, members).filter(|_| may_rewrite);
+        let Some(text) = rewritten.or(is_old.then(|| text.clone())) else {
             return Ok(None);
         };
         let content = host_files::files(&remote, &[path]).await?.remove(path);
@@ -246,6 +247,9 @@ impl UpdateApiServers {
                 ..Reconfigure::new(&self.cx, &host)
             };
             let change = async {
+                remote
+                    .write(RESTART_DUE, b"", ["0644", "0", "0"], false)
+                    .await?;
                 let [mode, owner, group] = &content.rights();
                 remote
                     .write(&path, text.as_bytes(), [mode, owner, group], false)
@@ -254,6 +258,7 @@ impl UpdateApiServers {
             };
             reconfigure.run(change).await?;
             self.verify_server(&remote, &members).await?;
+            remote.remove(RESTART_DUE).await?;
         }
         Ok(())
     }
