@@ -33,7 +33,7 @@ pub(crate) use wait::pause;
 pub use wait::{WaitControl, until_stopped};
 
 use futures::future::LocalBoxFuture;
-use kopsrun_journal::{EventSink, PlannedStep, QuorumTolerance, RunEnd, RunEvent, StepOutcome};
+use kopsrun_journal::{EventSink, PlannedStep, RunEnd, RunEvent, StepOutcome};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -138,11 +138,6 @@ pub trait OperationStep: Send + Sync {
     /// What it does, for the plan.
     fn sentence(&self) -> String;
 
-    /// What the quorum can bear after it; none where members aren't touched.
-    fn tolerance(&self) -> Option<QuorumTolerance> {
-        None
-    }
-
     /// Once it has run there is only forward.
     fn point_of_no_return(&self) -> bool {
         false
@@ -170,7 +165,7 @@ pub fn planned_step(step: &dyn OperationStep, done: bool) -> PlannedStep {
         sentence: step.sentence(),
         done,
         point_of_no_return: step.point_of_no_return(),
-        tolerance: step.tolerance(),
+        tolerance: None,
     }
 }
 

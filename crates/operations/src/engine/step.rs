@@ -35,7 +35,7 @@ pub(crate) struct StepDefinition<C> {
     functions: StepWork<C>,
     undo: Option<BoxedFunction<C, String>>,
     has_undo: fn(&C) -> bool,
-    tolerates_lost_answer: bool,
+    pub(crate) tolerates_lost_answer: bool,
 }
 
 impl<C: Send + Sync + 'static> StepDefinition<C> {

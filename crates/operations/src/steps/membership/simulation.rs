@@ -3,16 +3,17 @@
 //! record are the real ones; the cluster, its lock and the machine are a model; time is virtual.
 
 use super::facts::MembershipIntent;
+use super::membership_context::MembershipContext;
 use super::plan::model_tests::{EtcdModel, ModelMember};
 use super::plan::{MembershipOverrides, MembershipPlan, plan};
 use super::step_rules;
 use super::steps;
-use crate::engine::{self, OperationStep, SharedStep, StepCheck, StepFailure};
+use crate::engine::step::StepDefinition;
+use crate::engine::{self, SharedStep, StepCheck, StepFailure};
 use crate::facts::etcd::inspect_machine::DataDirState;
-use futures::future::LocalBoxFuture;
 use kopsrun_cluster::ClusterView;
 use kopsrun_journal::{
-    self, EventSink, NullSink, PlannedStep, QuorumTolerance, RecordedRun, RunEnd, RunEvent, RunMeta,
+    self, EventSink, NullSink, PlannedStep, RecordedRun, RunEnd, RunEvent, RunMeta,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -208,8 +209,6 @@ struct SimulatedStep {
     run: String,
     plan: Arc<MembershipPlan>,
     action: &'static str,
-    is_final: bool,
-    after: QuorumTolerance,
 }
 
 impl SimulatedStep {
@@ -334,7 +333,7 @@ impl SimulatedStep {
     }
 
     /// As `undo` of the steps `add_learner` and `start`.
-    fn take_back(&self) {
+    async fn undo(&self) -> Result<String, StepFailure> {
         let mut world = self.world.lock_world();
         let learner = |peer: &ModelMember| peer.host == 3 && peer.learner && !self.is_old(peer);
         let voter = |peer: &ModelMember| peer.host == 3 && !peer.learner && !self.is_old(peer);
@@ -351,48 +350,22 @@ impl SimulatedStep {
                     .for_each(|peer| peer.alive = false);
             }
         }
-    }
-}
-
-impl OperationStep for SimulatedStep {
-    fn id(&self) -> &str {
-        self.action
+        Ok(String::new())
     }
 
-    fn title(&self) -> String {
-        self.action.to_owned()
+    async fn check(&self) -> Result<StepCheck, StepFailure> {
+        self.world.wait(&self.run).await;
+        self.check_model()
     }
 
-    fn sentence(&self) -> String {
-        self.title()
-    }
-
-    fn tolerance(&self) -> Option<QuorumTolerance> {
-        Some(self.after)
-    }
-
-    fn point_of_no_return(&self) -> bool {
-        self.is_final
-    }
-
-    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(async {
-            self.world.wait(&self.run).await;
-            self.check_model()
-        })
-    }
-
-    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(self.act())
-    }
-
-    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
-        matches!(self.action, "add-learner" | "start").then(|| {
-            Box::pin(async {
-                self.take_back();
-                Ok(String::new())
-            }) as LocalBoxFuture<'_, _>
-        })
+    /// The engine treats it as it treats the `real` step.
+    fn bind(self, real: &StepDefinition<MembershipContext>) -> SharedStep {
+        let mut step = StepDefinition::new(self.action, Self::check, Self::act)
+            .undo(Self::undo)
+            .undo_only_if(|step| matches!(step.action, "add-learner" | "start"));
+        step.planned = real.planned.clone();
+        step.tolerates_lost_answer = real.tolerates_lost_answer;
+        step.bind_context(&Arc::new(self))
     }
 }
 
@@ -470,16 +443,13 @@ impl SimulatedOperator {
         };
         self.intent = Some(plan.intent(&facts));
         let steps = plan.steps.iter().map(|planned| {
-            Arc::new(SimulatedStep {
+            let step = SimulatedStep {
                 world: self.world.clone(),
                 run: run.to_owned(),
                 plan: Arc::clone(&plan),
-                is_final: (planned.step.define)(&steps::StepNames::default())
-                    .planned
-                    .point_of_no_return,
                 action: planned.step.id,
-                after: planned.after,
-            }) as SharedStep
+            };
+            step.bind(&(planned.step.define)(&steps::StepNames::default()))
         });
         let steps: Vec<SharedStep> = steps.collect();
         let planned: Vec<PlannedStep> = steps
