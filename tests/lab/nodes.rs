@@ -476,6 +476,24 @@ fn an_api_server_that_stays_down_stops_each_later_run() {
     }
     ClusterCheck::new(&cluster, &PLANES[..2], &["node1", "node2", "node4"])
         .assert_healthy("a repaired API server");
+    arrange(lab, &PLANES[..2], &["node4"], &[]);
+    a_renewal_excuses_only_faults_from_before_its_first_try(lab);
+}
+
+fn a_renewal_excuses_only_faults_from_before_its_first_try(lab: &TestLab) {
+    let renew = ["certs", "renew", "--only", "kubernetes", "--days", "500"];
+    let with = |option| [&renew[..], &[option]].concat();
+    lab.sh("node2", "systemctl stop kube-scheduler");
+    assert!(lab.kill_at(&with("--yes"), ("step_started", "renew-node1", 0)));
+    lab.sh("node1", "systemctl stop kube-scheduler");
+    let notes = [
+        "node1: kube-scheduler is not running; it worked before an earlier try",
+        "node2: kube-scheduler is not running; its control plane is not checked",
+    ];
+    lab.kopsrun(&with("--plan")).says(0, &notes);
+    lab.kopsrun(&with("--yes"))
+        .says(0, &["the control plane of node2 was unhealthy before"]);
+    lab.sh("node1", "systemctl is-active kube-scheduler");
 }
 
 #[test]

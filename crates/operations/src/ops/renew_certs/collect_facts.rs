@@ -22,7 +22,7 @@ use kopsrun_cluster::machine::layout::{
     SUPER_ADMIN_KUBECONFIG,
 };
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Kubeconfigs that carry certificates.
 const KUBECONFIGS: &[&str] = &[
@@ -227,6 +227,7 @@ pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> Result<RenewInt
     Ok(earlier.unwrap_or(RenewIntent {
         options,
         begin: Timestamp::from_second(begin.as_second()).unwrap_or(begin),
+        healthy_hosts: BTreeSet::new(),
     }))
 }
 

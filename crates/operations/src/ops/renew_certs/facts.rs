@@ -58,6 +58,9 @@ pub(super) struct RenewIntent {
     pub(super) options: RenewOptions,
     /// When all certificates of this renewal begin; to the second.
     pub(super) begin: Timestamp,
+    /// Hosts whose control plane worked when a try began. If one is down later, the renewal may be the cause.
+    #[serde(default)]
+    pub(super) healthy_hosts: BTreeSet<String>,
 }
 
 /// Where a certificate lies.

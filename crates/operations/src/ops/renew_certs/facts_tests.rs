@@ -70,6 +70,7 @@ fn intent(options: RenewOptions) -> RenewIntent {
             ..options
         },
         begin: "2026-11-21T00:00:00Z".parse().expect("a time"),
+        healthy_hosts: Default::default(),
     }
 }
 

@@ -64,7 +64,7 @@ impl Operation for RenewOptions {
             let hint = "put those hosts into the groups kube_control_plane and etcd";
             return Err(StepFailure::new(why).hint(hint).into());
         }
-        let intent = collect_facts::intent(cx, self)?;
+        let mut intent = collect_facts::intent(cx, self)?;
         let observed = collect_facts::gather(&cx.site, self).await?;
         let now = Timestamp::now();
         let issuers = observed
@@ -101,7 +101,20 @@ impl Operation for RenewOptions {
         if plan.targets.is_empty() {
             return Ok(findings);
         }
-        let unwell = node::unhealthy_control_planes(&observed.remotes, &plan.targets, now).await?;
+        let mut unwell = BTreeSet::new();
+        for (host, fault) in node::find_faults(&observed.remotes, &plan.targets, now).await? {
+            let Some(fault) = fault else {
+                intent.healthy_hosts.insert(host);
+                continue;
+            };
+            let note = if intent.healthy_hosts.contains(&host) {
+                "it worked before an earlier try, so the run stops there unless it comes back"
+            } else {
+                unwell.insert(host.clone());
+                "its control plane is not checked after the renewal"
+            };
+            findings.notes.push(format!("{host}: {fault}; {note}"));
+        }
         // With expired certificates there is no way into etcd, and no lock there.
         if let Some(etcd) = health.etcd() {
             cx.lock_etcd(etcd).await?;
@@ -145,6 +158,9 @@ impl Operation for RenewOptions {
     ) -> Result<OperationReport, OperationStop> {
         let mut done = match &facts.context {
             Some(renewal) => OperationReport::done(renewal.done.get().cloned().unwrap_or_default())
+                .hints(renewal.unwell.iter().map(|host| {
+                    format!("the control plane of {host} was unhealthy before, and was not checked; to do that: kopsrun doctor")
+                }))
                 .hint(format!(
                     "the old certificates are kept in the same directories as *{}{}",
                     kopsrun_backup::find_certificates::BEFORE,
@@ -194,6 +210,7 @@ pub(crate) async fn find_due_hosts(
         None => facts::RenewIntent {
             options: options.clone(),
             begin: now,
+            healthy_hosts: BTreeSet::new(),
         },
     };
     let observed = collect_facts::gather(site, options).await?;
@@ -238,6 +255,7 @@ mod tests {
             intent: facts::RenewIntent {
                 options: options.clone(),
                 begin: Timestamp::UNIX_EPOCH,
+                healthy_hosts: BTreeSet::new(),
             },
             health: health::HealthBefore::Apart,
             unwell: BTreeSet::new(),

@@ -15,18 +15,19 @@ use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-/// Hosts whose control plane isn't at work now, although all of its certificates are good.
+/// For each host whose control plane reads one of the files: why it isn't at work now, if so. Empty if a certificate has expired, which
+/// explains any fault.
 ///
 /// # Errors
 /// A process that reads one of the files could not be restarted.
-pub(super) async fn unhealthy_control_planes(
+pub(super) async fn find_faults(
     remotes: &BTreeMap<String, RemoteHost>,
     targets: &[RenewTarget],
     now: Timestamp,
-) -> Result<BTreeSet<String>, StepFailure> {
-    let mut unwell = BTreeSet::new();
+) -> Result<BTreeMap<String, Option<String>>, StepFailure> {
+    let mut faults = BTreeMap::new();
     let has_ended = targets.iter().any(|target| target.issued.not_after <= now);
     for (host, remote) in remotes {
         let places = targets.iter().flat_map(|target| &target.places);
@@ -45,11 +46,12 @@ pub(super) async fn unhealthy_control_planes(
             host,
             machine.unsupervised_obstacles(&ComponentKind::CONTROL_PLANE),
         )?;
-        if !has_ended && control_plane::find_fault(remote, &machine).await.is_some() {
-            unwell.insert(host.clone());
+        if !has_ended {
+            let fault = control_plane::find_fault(remote, &machine).await;
+            faults.insert(host.clone(), fault);
         }
     }
-    Ok(unwell)
+    Ok(faults)
 }
 
 impl RenewContext {
