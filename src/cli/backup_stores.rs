@@ -28,11 +28,12 @@ pub(crate) fn open(
     context: &CommandContext,
 ) -> Result<Vec<Arc<dyn BackupStore>>, CliFailure> {
     let one = |text: &String| {
-        let place = StoreLocation::parse(text, &context.directory)
+        let text = context.path(Path::new(text));
+        let place = StoreLocation::parse(&text.to_string_lossy(), &context.directory)
             .map_err(|why| CliFailure::new(ExitKind::Input, why))?;
         let name = place.to_string();
         Ok::<Arc<dyn BackupStore>, CliFailure>(match place {
-            StoreLocation::Directory(path) => Arc::new(DirectoryStore::new(context.path(&path))),
+            StoreLocation::Directory(path) => Arc::new(DirectoryStore::new(path)),
             StoreLocation::Sftp { host, path } => {
                 Arc::new(SftpStore::new(name, reach(&host)?, path))
             }

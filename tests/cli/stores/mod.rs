@@ -158,6 +158,12 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController<'_>) {
         &["s3://nowhere", "NoSuchBucket"],
     );
     copy("/nowhere/sets", &["there is no such directory", "mount it"]);
+    let missing = here.says(
+        &["list", "--store", "~/unmounted"],
+        2,
+        &["/unmounted: there is no such directory"],
+    );
+    assert!(!missing.contains('~'), "{missing}");
     here.says(&["copy", SET], 4, &["no store is configured"]);
     here.says(
         &["copy", SET, "--store", "ftp://x/y"],

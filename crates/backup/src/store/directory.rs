@@ -24,6 +24,13 @@ impl DirectoryStore {
         }
     }
 
+    /// A share that isn't mounted is not an empty store.
+    fn require_root(&self) -> io::Result<()> {
+        let why = "there is no such directory: mount it, or create it first";
+        let missing = || io::Error::new(io::ErrorKind::NotFound, why);
+        self.root.is_dir().then_some(()).ok_or_else(missing)
+    }
+
     /// The folder of a set. Files are opened from this handle, so nobody can swap the folder in between.
     fn folder(&self, set: &str) -> io::Result<fs::File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -103,7 +110,8 @@ impl BackupStore for DirectoryStore {
                 self.files(set, &mut found)?;
                 return Ok(found);
             }
-            for entry in gone_is_empty(fs::read_dir(&self.root))? {
+            self.require_root()?;
+            for entry in fs::read_dir(&self.root)? {
                 let entry = entry?;
                 if entry.file_type()?.is_dir() {
                     self.files(&entry.file_name().to_string_lossy(), &mut found)?;
@@ -131,12 +139,7 @@ impl BackupStore for DirectoryStore {
         _begun: &'a TransferBegun<'a>,
     ) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            if !self.root.is_dir() {
-                return Err(io::Error::new(
-                    io::ErrorKind::NotFound,
-                    "there is no such directory: mount it, or create it first",
-                ));
-            }
+            self.require_root()?;
             match rustix::fs::mkdir(self.root.entry(set), Mode::RWXU) {
                 Ok(()) | Err(rustix::io::Errno::EXIST) => {}
                 Err(error) => return Err(error.into()),
