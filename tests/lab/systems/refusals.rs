@@ -99,12 +99,12 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
         );
     }
     let job = lab.write(".local/state/kopsrun/schedules/torn.json", "{");
-    let status = lab.kopsrun(&["status"]);
-    assert!(
-        status.stdout.contains("no cluster yet")
-            && status.stdout.contains("the scheduled jobs can't be read"),
-        "{status}"
-    );
+    for command in ["doctor", "status"] {
+        let ran = lab.kopsrun(&[command]);
+        for text in ["no cluster yet", "the scheduled jobs", "torn.json"] {
+            assert!(ran.stdout.contains(text), "{ran}");
+        }
+    }
     std::fs::remove_file(job).expect("the job's file");
     faults_of_a_machine_are_named(&lab);
     closed_ports_are_opened_as_advised(&lab);

@@ -230,7 +230,7 @@ pub async fn with_certificates(
     let backup = match sets.map(|sets| newest(&sets)) {
         Ok(backup) => backup,
         Err(why) => {
-            problems.push(format!("backups: {why}"));
+            problems.push(format!("backups: the backup sets can't be read: {why}"));
             None
         }
     };

@@ -105,18 +105,10 @@ pub(super) fn check_cluster(
             .advise("see the details: kopsrun certs list"),
         );
     }
-    findings.extend(match problem(overview, "backups") {
-        Some(why) => Some(of_all(
-            "backup",
-            FindingState::Bad,
-            format!("the backup sets on the controller can't be read: {why}"),
-        )
-        .advise(
-            "check the owner and permissions of the backup directory, then: kopsrun backup list",
-        )),
-        None if is_unidentified => None,
-        None => Some(backup(overview.backup.as_ref(), overview.jobs.first(), Timestamp::now())),
-    });
+    findings.extend(find_unreadable_backups(overview).or_else(|| {
+        let (newest, job) = (overview.backup.as_ref(), overview.jobs.first());
+        (!is_unidentified).then(|| backup(newest, job, Timestamp::now()))
+    }));
     findings.extend(overview.jobs.iter().map(|job| {
         match job.last_error {
             None if !job.missing_hosts.is_empty() => {
@@ -133,6 +125,14 @@ pub(super) fn check_cluster(
             .advise(format!("resume it: kopsrun resume {}", run.id))
     }));
     findings
+}
+
+/// Sets and scheduled jobs lie on the controller, so they count without a cluster too.
+pub(super) fn find_unreadable_backups(overview: &ClusterOverview) -> Option<DoctorFinding> {
+    let finding = of_all("backup", FindingState::Bad, problem(overview, "backups")?);
+    Some(finding.advise(
+        "check that file or directory on the controller: its owner, permissions and content",
+    ))
 }
 
 fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {

@@ -183,6 +183,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
                 .into_iter()
                 .fold(finding, DoctorFinding::advise),
         );
+        findings.extend(cluster::find_unreadable_backups(&overview));
     } else {
         findings.extend(cluster::check_cluster(
             site,

@@ -138,8 +138,9 @@ impl JobDirectory {
     }
 
     pub fn read(&self, name: &str) -> io::Result<ScheduledJob> {
-        let text = fs::read(self.path(name, "json"))?;
-        Ok(serde_json::from_slice(&text)?)
+        let path = self.path(name, "json");
+        let job = fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
+        job.map_err(|why| io::Error::new(why.kind(), format!("{}: {why}", path.display())))
     }
 
     /// All jobs by name.
