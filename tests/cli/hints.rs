@@ -32,6 +32,8 @@ const OPERATIONS: &[(&str, &str)] = &[
 const MUTUAL: &[(&str, &str)] = &[
     // `add-node` names it after a rollback; `remove-node` asks for another node than its own.
     ("add-node", "remove-node"),
+    // `certs renew` names `doctor` when the certificates are new, and `doctor` advises it only for those that expire.
+    ("certs renew", "doctor"),
     // The folder of these two names `doctor` only after a learner was promoted.
     ("doctor", "etcd reclaim"),
     ("doctor", "etcd remove"),
