@@ -439,7 +439,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
 #[test]
 #[ignore = "make test-full"]
 fn an_api_server_that_stays_down_stops_each_later_run() {
-    let cluster = KubeCluster::on("sleeping", NEW, &NODES[..4]);
+    let cluster = KubeCluster::on("staysdown", NEW, &NODES[..4]);
     let lab = &cluster.0;
     let drop_ins = "/etc/systemd/system/kube-apiserver.service.d";
     let plant = format!(
