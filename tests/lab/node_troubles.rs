@@ -7,7 +7,7 @@
 )]
 
 use crate::cluster_check::ClusterCheck;
-use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ONE_PLANE, PLANES};
 use crate::machines::{FinishedCommand, finish};
 use serde_json::Value;
 use std::fs;
@@ -46,6 +46,70 @@ fn whatever_goes_wrong_a_later_run_completes() {
     let mut nodes = NODES.to_vec();
     nodes.retain(|node| *node != gone);
     ClusterCheck::new(&cluster, &PLANES, &nodes).assert_healthy("all of that");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn an_api_server_that_stays_down_stops_each_later_run() {
+    let cluster = KubeCluster::on("staysdown", NEW, &NODES[..4]);
+    let lab = &cluster.0;
+    let drop_ins = "/etc/systemd/system/kube-apiserver.service.d";
+    let plant = format!(
+        "mkdir -p {drop_ins}; printf '[Service]\\nExecStartPre=/bin/false\\n' >{drop_ins}/fault.conf; systemctl daemon-reload"
+    );
+    for host in ["node1", "node2"] {
+        lab.sh(host, &plant);
+    }
+    // A healthy member of three may not leave.
+    lab.sh("node3", "systemctl stop etcd");
+    let process = || lab.sh("node2", "systemctl show -p MainPID kube-apiserver");
+    let before = process();
+    let remove = [
+        "remove-node",
+        "node3",
+        "--yes",
+        "--force",
+        "--without-backup",
+    ];
+    for _ in 0..2 {
+        lab.kopsrun(&remove).says(3, &["node1", "kube-apiserver"]);
+        assert_eq!(process(), before);
+    }
+    for host in ["node1", "node2"] {
+        lab.sh(
+            host,
+            &format!("rm {drop_ins}/fault.conf; systemctl daemon-reload"),
+        );
+    }
+    lab.succeed(&remove);
+    for host in ["node1", "node2"] {
+        let running = lab.sh(host, "pgrep -ax kube-apiserver");
+        assert!(!running.contains("10.99.0.13:2379"), "{running}");
+    }
+    ClusterCheck::new(&cluster, &PLANES[..2], &["node1", "node2", "node4"])
+        .assert_healthy("a repaired API server");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_renewal_excuses_only_faults_from_before_its_first_try() {
+    let cluster = KubeCluster::on("excuses", NEW, &NODES[..4]);
+    let lab = &cluster.0;
+    let renew = ["certs", "renew", "--only", "kubernetes", "--days", "500"];
+    let with = |option| [&renew[..], &[option]].concat();
+    lab.sh("node2", "systemctl stop kube-scheduler");
+    assert!(lab.kill_at(&with("--yes"), ("step_started", "renew-node1", 0)));
+    lab.sh("node1", "systemctl stop kube-scheduler");
+    let notes = [
+        "node1: kube-scheduler is not running; it worked before an earlier try",
+        "node2: kube-scheduler is not running; its control plane is not checked",
+    ];
+    lab.kopsrun(&with("--plan")).says(0, &notes);
+    lab.kopsrun(&with("--yes"))
+        .says(0, &["the control plane of node2 was unhealthy before"]);
+    lab.sh("node1", "systemctl is-active kube-scheduler");
+    lab.sh("node2", "systemctl start kube-scheduler");
+    ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("a repeated renewal");
 }
 
 /// After six seconds instead of 45; a busy machine may be silent for three.
