@@ -73,19 +73,17 @@ impl Reconfigure<'_> {
     /// # Errors
     /// etcd can't be asked.
     pub(crate) async fn find_obstacle(&self) -> Result<Option<String>, StepFailure> {
-        if self.restarts.contains(&ComponentKind::ApiServer) && self.is_last_api_server().await {
-            return Ok(Some("no other API server is ready".to_owned()));
+        // etcd comes first, as the cause: API servers stall for a while after a member has fallen silent.
+        if self.restarts.contains(&ComponentKind::Etcd) {
+            let (etcd, _) = status::open(&self.cx.site).await?;
+            let view = etcd.cluster_view().await?;
+            if let Some(why) = find_etcd_obstacle(&view, self.find_member(&view), self.gate) {
+                return Ok(Some(why));
+            }
         }
-        if !self.restarts.contains(&ComponentKind::Etcd) {
-            return Ok(None);
-        }
-        let (etcd, _) = status::open(&self.cx.site).await?;
-        let view = etcd.cluster_view().await?;
-        Ok(find_etcd_obstacle(
-            &view,
-            self.find_member(&view),
-            self.gate,
-        ))
+        let is_last =
+            self.restarts.contains(&ComponentKind::ApiServer) && self.is_last_api_server().await;
+        Ok(is_last.then(|| "no other API server is ready".to_owned()))
     }
 
     /// One that is down already takes nothing away.
