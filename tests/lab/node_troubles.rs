@@ -92,6 +92,25 @@ fn an_api_server_that_stays_down_stops_each_later_run() {
 
 #[test]
 #[ignore = "make test-full"]
+fn doctor_names_a_scheduler_that_always_runs_but_never_for_long() {
+    let cluster = KubeCluster::on("crashloop", NEW, &NODES[..4]);
+    let lab = &cluster.0;
+    let drop_ins = "/etc/systemd/system/kube-scheduler.service.d";
+    let crash = r"[Unit]\nStartLimitIntervalSec=0\n[Service]\nRuntimeMaxSec=2\nKillSignal=KILL\nRestart=always\nRestartSec=0\n";
+    let restart = "systemctl daemon-reload; systemctl restart kube-scheduler";
+    lab.sh(
+        "node2",
+        &format!("mkdir -p {drop_ins}; printf '{crash}' >{drop_ins}/fault.conf; {restart}"),
+    );
+    lab.kopsrun(&["doctor"]).says(2, &["node2: kube-scheduler"]);
+    // A process that is only young is no fault.
+    lab.sh("node2", &format!("rm {drop_ins}/fault.conf; {restart}"));
+    let doctor = lab.kopsrun(&["doctor"]);
+    assert!(!doctor.stdout.contains("node2: kube-scheduler"), "{doctor}");
+}
+
+#[test]
+#[ignore = "make test-full"]
 fn a_renewal_excuses_only_faults_from_before_its_first_try() {
     let cluster = KubeCluster::on("excuses", NEW, &NODES[..4]);
     let lab = &cluster.0;

@@ -18,7 +18,7 @@ pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
 const PAUSE: Duration = Duration::from_secs(1);
 /// A process that has lived so long has read its flags and files.
 const STABLE: Duration = Duration::from_secs(3);
-const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
+pub(crate) const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
 /// Starts what systemd should run. Static pods are the kubelet's.
 pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> {
@@ -114,14 +114,34 @@ pub(crate) async fn start_and_wait(
     .await
 }
 
-/// Returns when every control-plane component of the host runs, and has done so for some seconds. One with a wrong flag runs for a
-/// moment after each start.
+/// Returns when [`find_unstable`] finds nothing.
 pub(crate) async fn wait_until_stable(
     site: &ClusterSite,
     host: &str,
     limit: Duration,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
+    let Some(why) = find_unstable(site, host, limit, wait).await? else {
+        return Ok(());
+    };
+    Err(StepFailure::new(format!(
+        "the control plane of {host} isn't stable after {} s: {why}",
+        limit.as_secs()
+    ))
+    .hint(LOG_HINT))
+}
+
+/// Waits until every control-plane component of the host runs, and has done so for some seconds: one with a wrong flag runs for a
+/// moment after each start. Returns why that isn't so after `limit`, which is at least twice [`STABLE`].
+///
+/// # Errors
+/// The run was stopped.
+pub(crate) async fn find_unstable(
+    site: &ClusterSite,
+    host: &str,
+    limit: Duration,
+    wait: WaitControl<'_>,
+) -> Result<Option<String>, StepFailure> {
     let mut wait = wait.begin(&format!("the control plane of {host}"));
     let mut first_seen = BTreeMap::new();
     loop {
@@ -140,22 +160,23 @@ pub(crate) async fn wait_until_stable(
                         .elapsed()
                         < STABLE
                 });
-                let young = young.fold(None, |first, (kind, _)| first.or(Some(kind.program())));
-                find_stopped(&machine)
-                    .or(young
-                        .map(|program| format!("{program} has just started, and has to stay up")))
+                let young = young.fold(None, |first, (kind, _)| first.or(Some(kind)));
+                find_stopped(&machine).or(young.map(|kind| {
+                    let starts = first_seen.keys().filter(|(seen, _)| *seen == kind).count();
+                    // The first of two may be the process from before a restart.
+                    if starts > 2 {
+                        format!("{} keeps restarting", kind.program())
+                    } else {
+                        format!("{} has just started, and has to stay up", kind.program())
+                    }
+                }))
             },
         );
         match why {
-            None => return Ok(()),
-            Some(why) if wait.duration() > limit.max(STABLE * 2) => {
-                return Err(StepFailure::new(format!(
-                    "the control plane of {host} isn't stable after {} s: {why}",
-                    limit.as_secs()
-                ))
-                .hint(LOG_HINT));
+            Some(why) if wait.duration() <= limit.max(STABLE * 2) => {
+                wait.pause(PAUSE, &why).await?;
             }
-            Some(why) => wait.pause(PAUSE, &why).await?,
+            last => return Ok(last),
         }
     }
 }

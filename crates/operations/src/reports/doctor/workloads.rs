@@ -8,13 +8,14 @@ use crate::facts::node::{self, own_machine};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
 use crate::facts::{control_plane, controllers};
-use crate::steps::update_apiservers;
+use crate::steps::{supervise, update_apiservers};
 use crate::wording::list_some;
 use futures::future::join_all;
+use jiff::Timestamp;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{KubeClient, Node};
-use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_journal::NullSink;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -22,6 +23,12 @@ use std::time::Duration;
 
 /// A leader renews its Lease twice within this time.
 const RENEWAL: Duration = Duration::from_secs(5);
+/// A process that is younger may be one of a crash loop. It allows for a host's clock that is somewhat behind.
+const YOUNG_SECONDS: i64 = 30;
+const SILENT_WAIT: WaitControl<'static> = WaitControl {
+    sink: &NullSink,
+    stop: None,
+};
 
 /// `hosts`: those that let us in as root.
 pub(super) async fn check(
@@ -119,16 +126,32 @@ async fn check_host(
         )
         .advise(controllers::advise_start(program))
     };
-    stopped.map(finding).chain(at_boot).collect()
+    let crash_loop = check_crash_loop(site, host, &machine).await;
+    let findings = stopped.map(finding).chain(crash_loop);
+    findings.chain(at_boot).collect()
+}
+
+/// One look may catch a crashing process alive. A host is watched only if a process is young, because that takes seconds.
+async fn check_crash_loop(
+    site: &ClusterSite,
+    host: &str,
+    machine: &MachineModel,
+) -> Option<DoctorFinding> {
+    let since = Timestamp::now().as_second() - YOUNG_SECONDS;
+    let has_young = (ComponentKind::CONTROL_PLANE.into_iter())
+        .filter_map(|kind| machine.component(kind)?.process.as_ref())
+        .any(|process| process.started > since);
+    if !has_young || control_plane::find_stopped(machine).is_some() {
+        return None;
+    }
+    let watch = supervise::find_unstable(site, host, Duration::ZERO, SILENT_WAIT);
+    let why = Box::pin(watch).await.ok()??;
+    Some(DoctorFinding::new(host, "controller", FindingState::Bad, why).advise(supervise::LOG_HINT))
 }
 
 async fn check_pods(kube: &KubeClient, nodes: &[Node]) -> Result<Vec<DoctorFinding>, StepFailure> {
-    let wait = WaitControl {
-        sink: &NullSink,
-        stop: None,
-    };
     let (stalled, workloads) = tokio::try_join!(
-        controllers::find_stalled(kube, RENEWAL, wait),
+        controllers::find_stalled(kube, RENEWAL, SILENT_WAIT),
         WorkloadSet::read(kube, nodes, None)
     )?;
     let stalled = stalled.into_iter().map(controllers::describe_stalled);
