@@ -135,6 +135,17 @@ pub(super) fn find_unreadable_backups(overview: &ClusterOverview) -> Option<Doct
     ))
 }
 
+/// Only a warning: nobody can tell which cluster such a set is of.
+pub(super) fn find_damaged_sets(site: &ClusterSite) -> Option<DoctorFinding> {
+    let damaged = kopsrun_backup::list(&site.backups).ok()?.damaged;
+    let (first, _) = damaged.first()?;
+    let message = format!(
+        "{} on the controller can't be restored, such as {first}",
+        count_of(damaged.len(), "backup set")
+    );
+    Some(of_all("backup", FindingState::Warning, message).advise("see why: kopsrun backup list"))
+}
+
 fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
     let mut problems = overview.problems.iter();
     problems.find_map(|problem| problem.strip_prefix(what)?.strip_prefix(": "))

@@ -192,6 +192,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             entered,
         ));
     }
+    findings.extend(cluster::find_damaged_sets(site));
     if let Some(etcd) = &overview.etcd {
         let hosts: Vec<&str> = seen.iter().map(|(host, _)| host.as_str()).collect();
         let (learner, data) = tokio::join!(
