@@ -170,6 +170,18 @@ fn a_terminal_is_asked_once() {
     home.says(add, 4, "--drill can't open them");
 }
 
+#[test]
+fn a_job_whose_file_is_broken_is_named_and_can_be_removed() {
+    let home = ControllerHome::new();
+    let jobs = home.state("schedules");
+    fs::create_dir_all(&jobs).expect("a directory");
+    fs::write(jobs.join("torn.json"), "{").expect("written");
+    home.says("backup schedule list", 4, "torn.json");
+    home.says("backup schedule run torn", 4, "schedule remove torn");
+    home.says("backup schedule remove torn", 0, "torn was removed");
+    home.says("backup schedule remove torn", 4, "there is no job torn");
+}
+
 /// A share that others can write to, with one set of this controller in it.
 fn with_share() -> (ControllerHome, PathBuf, String) {
     let home = ControllerHome::new();

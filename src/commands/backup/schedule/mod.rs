@@ -17,6 +17,7 @@ use crate::operations::tools::backup::schedule::{
 };
 use crate::output::table::TextTable;
 use clap::{Args, Subcommand, ValueEnum};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -428,7 +429,7 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
 
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = context.schedules();
-    let all = jobs.list().map_err(CliFailure::internal)?;
+    let all = jobs.list().map_err(|why| unreadable_job(&why, "NAME"))?;
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = all
             .iter()
@@ -470,7 +471,10 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
 
 fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = context.schedules();
-    find_job(&jobs, name).or_else(|_| find_job(&jobs.trials(), name))?;
+    // A job whose file can't be read is removed too: that is the way out.
+    if read_job(&jobs, name).is_none() && read_job(&jobs.trials(), name).is_none() {
+        return Err(missing_job(name));
+    }
     let units = unit_names(name);
     let [_, timer, _] = &units;
     if install::unit_path(timer).exists() {
@@ -491,11 +495,23 @@ fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
 
 /// The job of this name.
 fn find_job(jobs: &JobDirectory, name: &str) -> Result<ScheduledJob, CliFailure> {
-    let there = JobDirectory::valid(name)
-        .then(|| jobs.read(name).ok())
-        .flatten();
-    there.ok_or_else(|| {
-        CliFailure::new(ExitKind::Input, format!("there is no job {name}"))
-            .hint("list them: kopsrun backup schedule list")
-    })
+    let job = read_job(jobs, name).ok_or_else(|| missing_job(name))?;
+    job.map_err(|why| unreadable_job(&why, name))
+}
+
+/// None: it has no file.
+fn read_job(jobs: &JobDirectory, name: &str) -> Option<io::Result<ScheduledJob>> {
+    let job = JobDirectory::valid(name).then(|| jobs.read(name));
+    job.filter(|job| !matches!(job, Err(why) if why.kind() == io::ErrorKind::NotFound))
+}
+
+fn missing_job(name: &str) -> CliFailure {
+    CliFailure::new(ExitKind::Input, format!("there is no job {name}"))
+        .hint("list them: kopsrun backup schedule list")
+}
+
+fn unreadable_job(why: &io::Error, name: &str) -> CliFailure {
+    CliFailure::new(ExitKind::Input, format!("a job can't be read: {why}")).hint(format!(
+        "repair that file, or add the job again after: kopsrun backup schedule remove {name}"
+    ))
 }
