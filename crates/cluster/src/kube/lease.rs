@@ -2,6 +2,7 @@
 
 use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, PostParams};
 use std::time::Duration;
@@ -11,7 +12,22 @@ use tokio::time::timeout;
 const QUICK: Duration = Duration::from_secs(3);
 
 impl KubeClient {
-    /// None: there is no such lease.
+    /// Returns when the holder last renewed the lease; none: never, or there is no such lease. Unlike [`Self::lease`], it tries again.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
+    pub async fn lease_renewal(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Timestamp>, KubeError> {
+        let api = self.leases(namespace);
+        let what = format!("read the lease {namespace}/{name}");
+        let lease = self.call(&what, || api.get_opt(name)).await?;
+        Ok(lease.and_then(|lease| Some(lease.spec?.renew_time?.0)))
+    }
+
+    /// One try, for a candidate of an election. None: there is no such lease.
     ///
     /// # Errors
     /// The API server doesn't answer within three seconds, or refuses the request.

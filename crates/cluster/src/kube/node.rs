@@ -1,7 +1,6 @@
 //! Reads nodes, cordons them, and changes their labels and taints.
 
 use super::{KubeClient, KubeError, ignore_missing};
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::CSINode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
@@ -193,11 +192,8 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn heartbeat(&self, node: &str) -> Result<Option<String>, KubeError> {
-        let api: Api<Lease> = Api::namespaced(self.client.clone(), "kube-node-lease");
-        let what = format!("read the lease of {node}");
-        let lease = self.call(&what, || api.get_opt(node)).await?;
-        let renewed = lease.and_then(|lease| lease.spec?.renew_time);
-        Ok(renewed.map(|time| time.0.to_string()))
+        let renewed = self.lease_renewal("kube-node-lease", node).await?;
+        Ok(renewed.map(|time| time.to_string()))
     }
 
     /// Storage drivers that are registered on the node.

@@ -39,10 +39,10 @@ pub(crate) async fn find_stalled(
 async fn read_renewals(
     kube: &KubeClient,
 ) -> Result<BTreeMap<&'static str, Timestamp>, StepFailure> {
-    let leases = try_join_all(LEASES.map(|name| kube.lease("kube-system", name))).await?;
-    let each = LEASES.into_iter().zip(leases);
+    let renewals = LEASES.map(|name| kube.lease_renewal("kube-system", name));
+    let each = LEASES.into_iter().zip(try_join_all(renewals).await?);
     Ok(each
-        .filter_map(|(name, lease)| Some((name, lease?.spec?.renew_time?.0)))
+        .filter_map(|(name, renewed)| Some((name, renewed?)))
         .collect())
 }
 

@@ -137,16 +137,9 @@ async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
 
 async fn return_to_service(FencedNode { cx, kube, name }: &FencedNode) -> Result<(), StepFailure> {
     // A node stays Ready for most of a minute after its end. Only a new heartbeat shows that it is back.
-    let read_renewal = async || {
-        Ok::<_, StepFailure>(
-            kube.lease("kube-node-lease", name)
-                .await?
-                .and_then(|lease| lease.spec?.renew_time),
-        )
-    };
-    let before = read_renewal().await?;
+    let before = kube.heartbeat(name).await?;
     let look = async || {
-        let is_back = read_renewal().await.is_ok_and(|now| now != before)
+        let is_back = kube.heartbeat(name).await.is_ok_and(|now| now != before)
             && kube.node(name).await?.as_ref().is_some_and(is_ready);
         Ok(is_back.then_some(()).ok_or_else(String::new))
     };
