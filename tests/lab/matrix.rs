@@ -33,6 +33,8 @@ const REPEATED: &[&str] = &[
     "kubelets",
     "backup",
     "before-node",
+    "authorities",
+    "trial",
 ];
 
 /// Three control-plane nodes and the worker node4.
@@ -566,17 +568,12 @@ fn a_successor_has_another_address(layout: ClusterLayout) {
             .replace("10.99.0.17", "10.99.0.77")
             .replace("10.99.0.11", "10.99.0.17"),
     );
-    if layout == Kubeadm {
-        lab.kopsrun(&[
-            "replace-node",
-            "node1",
-            "--fenced",
-            "--accept-new-host-key=node1",
-        ])
-        .says(5, &["set-hostname node1"]);
-        lab.sh("node7", "hostname node1");
-    }
     cell.carry_out("replace-node node1 --fenced --accept-new-host-key node1", 0);
+    // Its hostname is still node7: the kubelet is told the node's name.
+    assert_eq!(
+        cell.cluster.kubectl(&["get", "nodes", "-o", "name"]),
+        "node/node1\nnode/node2\nnode/node3\nnode/node4\n"
+    );
     let names_it = r"grep -rlE '(server.*|//)10\.99\.0\.11:(6443|2379)' /etc/kubernetes/*.conf /etc/kubernetes/manifests /etc/nginx /etc/systemd/system; true";
     for host in ["node2", "node3", "node4", "node7"] {
         assert_eq!(lab.sh(host, names_it), "", "{host}");

@@ -242,7 +242,7 @@ fn control_planes_whenever_kopsrun_is_killed(cluster: &KubeCluster, first: &str)
     assert!(lab.kill_at(&control_planes, moment), "it was quicker");
     if every_step() {
         // Each run compares what lies on the machines.
-        lab.kill_after_each_step(&control_planes, &["stage"]);
+        lab.kill_after_each_step(&control_planes, &["stage", "trial"]);
     } else {
         lab.succeed(&control_planes);
     }

@@ -448,17 +448,19 @@ impl TestLab {
                 && (ran.text().contains("is healthy")
                     || self.runs().iter().rev().nth(1).is_some_and(has_finished));
         assert!(ended, "killed after each of {after:?}: {ran}");
-        let mut did = BTreeSet::new();
+        let (mut did, mut twice) = (BTreeSet::new(), BTreeSet::new());
         for run in &self.runs()[earlier..] {
             for (step, event) in succeeded_steps(run) {
-                let is_work =
-                    event["outcome"] == "done" && !anew.iter().any(|id| event["step"] == *id);
-                assert!(
-                    !is_work || did.insert(step.clone()),
-                    "{step} did its work twice"
-                );
+                // `trial` stands for `trial-v1.34.3`.
+                let id = event["step"].as_str().unwrap_or_default();
+                let id = id.split_once("-v1.").map_or(id, |(id, _)| id);
+                let is_work = event["outcome"] == "done" && !anew.contains(&id);
+                if is_work && !did.insert(step.clone()) {
+                    twice.insert(step);
+                }
             }
         }
+        assert!(twice.is_empty(), "these did their work twice: {twice:?}");
         // A step that ends before the signal arrives may take itself and those beside it out of the next plan. Only they go without a kill.
         let runs = self.runs();
         let still_planned = runs[last_try..].iter().flat_map(|run| planned_steps(run));
