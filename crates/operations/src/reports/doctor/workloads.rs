@@ -25,6 +25,8 @@ use std::time::Duration;
 const RENEWAL: Duration = Duration::from_secs(5);
 /// A process that is younger may be one of a crash loop. It allows for a host's clock that is somewhat behind.
 const YOUNG_SECONDS: i64 = 30;
+/// How long a young process may take to show that it stays up. A slow host needs seconds for each look.
+const WATCH: Duration = Duration::from_secs(12);
 const SILENT_WAIT: WaitControl<'static> = WaitControl {
     sink: &NullSink,
     stop: None,
@@ -144,7 +146,7 @@ async fn check_crash_loop(
     if !has_young || control_plane::find_stopped(machine).is_some() {
         return None;
     }
-    let watch = supervise::find_unstable(site, host, Duration::ZERO, SILENT_WAIT);
+    let watch = supervise::find_unstable(site, host, WATCH, SILENT_WAIT);
     let why = Box::pin(watch).await.ok()??;
     Some(DoctorFinding::new(host, "controller", FindingState::Bad, why).advise(supervise::LOG_HINT))
 }
