@@ -96,7 +96,7 @@ fn doctor_names_a_scheduler_that_always_runs_but_never_for_long() {
     let cluster = KubeCluster::on("crashloop", NEW, &NODES[..4]);
     let lab = &cluster.0;
     let drop_ins = "/etc/systemd/system/kube-scheduler.service.d";
-    let crash = r"[Unit]\nStartLimitIntervalSec=0\n[Service]\nRuntimeMaxSec=2\nKillSignal=KILL\nRestart=always\nRestartSec=0\n";
+    let crash = r"[Unit]\nStartLimitIntervalSec=0\n[Service]\nRuntimeMaxSec=1\nKillSignal=KILL\nRestart=always\nRestartSec=0\n";
     let restart = "systemctl daemon-reload; systemctl restart kube-scheduler";
     lab.sh(
         "node2",

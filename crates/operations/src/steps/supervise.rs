@@ -145,8 +145,12 @@ pub(crate) async fn find_unstable(
     let mut wait = wait.begin(&format!("the control plane of {host}"));
     let mut first_seen = BTreeMap::new();
     loop {
-        let machine = async { read_machine(&site.host(host).await?).await }.await;
-        let why = machine.map_or_else(
+        // Not `read_machine`: in `doctor` that answers from a cache, with the same process each time.
+        let read = async {
+            let machine = MachineModel::read_with_runtime(&site.host(host).await?).await;
+            machine.map_err(|error| StepFailure::from_host_io(host, error))
+        };
+        let why = read.await.map_or_else(
             |why| Some(why.message),
             |machine| {
                 let running = ComponentKind::CONTROL_PLANE.into_iter();
