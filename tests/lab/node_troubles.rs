@@ -102,7 +102,10 @@ fn doctor_names_a_scheduler_that_always_runs_but_never_for_long() {
         "node2",
         &format!("mkdir -p {drop_ins}; printf '{crash}' >{drop_ins}/fault.conf; {restart}"),
     );
-    lab.kopsrun(&["doctor"]).says(2, &["node2: kube-scheduler"]);
+    // One look finds it between two starts about every other time, which proves nothing.
+    for _ in 0..6 {
+        lab.kopsrun(&["doctor"]).says(2, &["node2: kube-scheduler"]);
+    }
     // A process that is only young is no fault.
     lab.sh("node2", &format!("rm {drop_ins}/fault.conf; {restart}"));
     let doctor = lab.kopsrun(&["doctor"]);

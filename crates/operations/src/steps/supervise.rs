@@ -145,10 +145,11 @@ pub(crate) async fn find_unstable(
     let mut wait = wait.begin(&format!("the control plane of {host}"));
     let mut first_seen = BTreeMap::new();
     loop {
-        // Not `read_machine`: in `doctor` that answers from a cache, with the same process each time.
         let read = async {
-            let machine = MachineModel::read_with_runtime(&site.host(host).await?).await;
-            machine.map_err(|error| StepFailure::from_host_io(host, error))
+            let mut remote = site.host(host).await?;
+            // A report's cache would show the same process at each look.
+            remote.model_cache = None;
+            read_machine(&remote).await
         };
         let why = read.await.map_or_else(
             |why| Some(why.message),
