@@ -179,6 +179,16 @@ printf '[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.gpu]\\nrun
     ] {
         with_line(host, file, line).says(5, &[reason]);
     }
+    // Without this flag, a kubelet registers under its hostname.
+    let flags = "/etc/kubernetes/kubelet.env";
+    lab.sh(
+        "node5",
+        &format!("cp {flags} /root/flags; sed -i /hostname-override/d {flags}"),
+    );
+    lab.sh("node4", "hostname fresh");
+    with_line("node5", flags, "").says(5, &["hostnamectl set-hostname node4"]);
+    lab.sh("node4", "hostname node4");
+    lab.sh("node5", &format!("cp /root/flags {flags}"));
     lab.sh("node1", "nft 'add table ip wall; add chain ip wall out { type filter hook output priority 0; ip daddr 10.99.0.14 tcp dport 10250 reject; }'");
     lab.kopsrun(&REPLACE)
         .says(5, &["10250 from node1 to node4"]);
