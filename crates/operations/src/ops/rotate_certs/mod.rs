@@ -24,7 +24,7 @@ pub(crate) use find_keys::refuse_expired_authority;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepsEnd, groups};
-use crate::facts::node;
+use crate::facts::{node, recent_backup};
 use crate::steps::rolling::RollingOptions;
 use context::RotateContext;
 use serde::{Deserialize, Serialize};
@@ -108,8 +108,11 @@ impl Operation for RotateCertsOptions {
         let is_commit_begun = rotation.is_commit_begun(&servers);
         let is_commit_due = self.goal == RotationGoal::Commit && !is_commit_begun;
         let mut dependents = Box::pin(rotation.check_hosts(is_commit_due)).await?;
-        if rotation.is_first_run() {
+        if rotation.is_first_run() || is_commit_due && !rotation.is_cluster_down {
             Box::pin(rotation.check_health(&servers)).await?;
+        }
+        if let Some(limit) = self.rolling.backup_age.filter(|_| rotation.is_first_run()) {
+            recent_backup::require_recent_backup(&cx.site, limit).await?;
         }
         let (mut restarts, drops_keys) = (
             PlanPart::default(),

@@ -13,7 +13,7 @@ use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::rotation::{FINISH_HINT, KeyPurpose};
 use crate::facts::etcd::{events, status};
 use crate::facts::machine::refuse_obstacles;
-use crate::facts::{control_plane, node, recent_backup};
+use crate::facts::{control_plane, node};
 use crate::steps::members;
 use crate::steps::reconfigure::replace_files::check_restarts;
 use crate::wording::list_some;
@@ -158,7 +158,7 @@ impl RotateContext {
         Ok(notes)
     }
 
-    /// Only for a first run: a later one may be the repair.
+    /// Only before a rotation or its commit has begun: a later run may be the repair.
     pub(super) async fn check_health(
         &self,
         servers: &[HostCredentials],
@@ -214,9 +214,6 @@ impl RotateContext {
                 list_some(&faults)
             ))
             .hint("see what to do: kopsrun doctor"));
-        }
-        if let Some(limit) = self.options.rolling.backup_age {
-            recent_backup::require_recent_backup(site, limit).await?;
         }
         Ok(())
     }
