@@ -13,7 +13,9 @@
 # Each phase of `kopsrun certs rotate`, and a new API endpoint:
 #   tag new-keys     make private keys, in a directory of their own
 #   kopsrun          write the new files beside the old ones
-#   tag replace      put them all in place; kopsrun then restarts what reads them
+#   tag replace      put them all in place
+#   tag trust        update the system's bundle of CAs, if one of them is in it
+#   kopsrun          restart what reads them
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
 # To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/playbooks.md).

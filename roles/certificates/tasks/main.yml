@@ -62,12 +62,15 @@
       set -- {{ certificate_renames | map('quote') | join(' ') }}
       while [ $# -gt 0 ]; do
         if [ -n "$1" ]; then mv -fT -- "$1" "$2"; else rm -f -- "$2"; fi
-        case $2 in /usr/local/share/ca-certificates/*) store=update-ca-certificates ;; /etc/pki/ca-trust/*) store=update-ca-trust ;; esac
         shift 2
       done
       sync {{ certificate_renames | select | map('dirname') | unique | map('quote') | join(' ') }}
-      if [ -n "$store" ] && command -v "$store"; then "$store"; fi
   environment:
     restarts: "{{ certificate_restarts }}"
     restarts_file: "{{ certificate_restarts_file }}"
   tags: replace
+
+- name: Update the system's bundle of CAs
+  shell: if command -v {{ item | quote }}; then {{ item | quote }}; fi
+  loop: "{{ certificate_trust_updaters }}"
+  tags: trust

@@ -50,9 +50,21 @@ fn rotation_goes_back_and_then_for_good() {
     run_shown(lab, &ROTATE[..3], &[]).says(0, &["STILL WORK"]);
     keep_client(lab, "new");
     assert_eq!(count_open_ports(lab, "old"), "6");
+    lab.sh("node3", "systemctl stop etcd");
+    lab.kopsrun(&COMMIT).says(5, &["etcd3", "is unhealthy"]);
+    lab.sh("node3", "systemctl start etcd");
     assert!(lab.kill_at(&COMMIT, ("step_succeeded", "drop-node1", 0)));
     lab.kopsrun(&BACK).says(5, &["the commit has begun"]);
+    // The run ends between the change of the files and that of the system's bundle.
+    let old_ca = original.lines().nth(1).expect("the first line of base64");
+    let count_old = format!("grep -cF {old_ca} /etc/ssl/certs/ca-certificates.crt; true");
+    let updater = "/usr/sbin/update-ca-certificates";
+    lab.sh("node3", &format!("mount --bind /bin/false {updater}"));
+    run_shown(lab, &COMMIT, &[]).says(3, &["node3"]);
+    assert_eq!(lab.sh("node3", &count_old), "1");
+    lab.sh("node3", &format!("umount {updater}"));
     assert_proven(&run_shown(lab, &COMMIT, &[]), "old");
+    assert_eq!(lab.sh("node3", &count_old), "0");
     assert_eq!(
         ["old", "given-up", "new"].map(|client| count_open_ports(lab, client)),
         ["0", "0", "6"]

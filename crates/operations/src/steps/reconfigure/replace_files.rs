@@ -22,6 +22,14 @@ use std::time::Duration;
 
 /// Has the name of the change, and the programs. A reboot restarts them all, and empties `/run`.
 const RESTARTS_DUE: &str = "/run/kopsrun-restarts";
+/// Where a system keeps the CAs that were added to it, and the program that makes its bundle from them.
+const TRUST_STORES: [(&str, &str); 2] = [
+    (
+        "/usr/local/share/ca-certificates/",
+        "update-ca-certificates",
+    ),
+    ("/etc/pki/ca-trust/", "update-ca-trust"),
+];
 /// How long a restarted kubelet may take to renew its lease.
 const KUBELET_LIMIT: Duration = Duration::from_secs(120);
 
@@ -102,8 +110,23 @@ impl FileReplacement<'_> {
                 .into_iter()
                 .filter(|kind| due.iter().any(|word| word == kind.program())),
         );
+        // They are noted like restarts: once the files are in place, nothing else shows that a bundle is old.
+        let stores = TRUST_STORES.into_iter().filter(|(directory, program)| {
+            due.iter().any(|word| word == program)
+                || files.iter().any(|file| file.path.starts_with(directory))
+        });
+        let updaters = Vec::from_iter(stores.map(|(_, program)| program));
         if !files.is_empty() {
-            self.install_files(files, &readers).await?;
+            let programs = readers.iter().map(|kind| kind.program());
+            let programs = Vec::from_iter(programs.chain(updaters.iter().copied()));
+            self.install_files(files, &programs).await?;
+        }
+        if !updaters.is_empty() {
+            let variables = vars([("certificate_trust_updaters", json!(updaters))]);
+            self.cx
+                .step_file(credentials::STEP_FILE)
+                .run(&self.remote.name, "trust", variables)
+                .await?;
         }
         if self.is_cluster_down {
             let mut all = read_machine(self.remote).await?.components;
@@ -128,7 +151,7 @@ impl FileReplacement<'_> {
     async fn install_files(
         &self,
         files: &[FileUpdate],
-        readers: &BTreeSet<ComponentKind>,
+        due_programs: &[&str],
     ) -> Result<(), StepFailure> {
         let stage = files.iter().map(async |file| {
             let (directory, name) = file.path.rsplit_once('/').unwrap_or_default();
@@ -146,7 +169,7 @@ impl FileReplacement<'_> {
             ])
         });
         let renames = try_join_all(stage).await?.concat();
-        let programs = Vec::from_iter(readers.iter().map(|kind| kind.program())).join(" ");
+        let programs = due_programs.join(" ");
         let variables = vars([
             ("certificate_renames", json!(renames)),
             (
