@@ -4,7 +4,7 @@
 #   kopsrun        for a control-plane node: move kubeconfigs, local load balancers and the virtual IP away from it
 #   kopsrun        cordon and drain the node, wait until its volumes are detached, remove its etcd member
 #   tag stop-pods  take the manifests of the control plane and etcd from the kubelet; kopsrun waits until their processes are gone
-#   tag stop       stop and disable the services: the kubelet, the control plane and etcd
+#   tag stop       stop and disable the services: the kubelet, kube-proxy, the control plane and etcd
 #   kopsrun        end the remaining pods, and delete the node; this can't be undone
 #   tag reset      remove the kubelet's credentials, so that it cannot rejoin the cluster
 #   kopsrun        take its etcd member out of the API servers' settings

@@ -241,6 +241,12 @@ spec: {attacher: none, nodeName: node5, source: {persistentVolumeName: data-of-w
         kubelet.contains("inactive") && kubelet.contains("No such file"),
         "{kubelet}"
     );
+    let proxy = "systemctl is-active kube-proxy; systemctl is-enabled kube-proxy; exit 0";
+    let proxy = lab.sh("node5", proxy);
+    assert!(
+        ["inactive\ndisabled", "failed\ndisabled"].contains(&proxy.as_str()),
+        "{proxy}"
+    );
     cluster.all_available();
 }
 

@@ -50,7 +50,11 @@ impl JoinContext {
             }
         }
         let pods = if self.plane { PLANE } else { &[] };
-        let services: Vec<&str> = ["kubelet"].iter().chain(pods).copied().collect();
+        let services: Vec<&str> = ["kubelet", "kube-proxy"]
+            .iter()
+            .chain(pods)
+            .copied()
+            .collect();
         leave::stop_components(&self.cx, &new_node.remote, pods, &services).await?;
         leave::end_pods(&self.cx, &new_node.remote).await?;
         if node.is_some() {

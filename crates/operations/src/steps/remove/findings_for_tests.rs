@@ -35,7 +35,7 @@ impl RemoveFindings {
             remote: None,
             is_retired: false,
             plane: facts.plane,
-            etcd_units: Vec::new(),
+            own_units: Vec::new(),
             membership: facts.membership.as_ref().map(|_| EtcdMembership {
                 etcd: Arc::default(),
                 id: Some(3),

@@ -92,8 +92,8 @@ pub(crate) struct RemoveContext {
     is_retired: bool,
     /// It is of the control plane.
     plane: bool,
-    /// The units of its etcd members, without `.service`.
-    etcd_units: Vec<String>,
+    /// The units of its etcd members and of kube-proxy, without `.service`.
+    own_units: Vec<String>,
     /// Its member of etcd, where that leaves too.
     membership: Option<etcd_membership::EtcdMembership>,
     /// What is noted on the node while this run keeps pods off it.
@@ -205,7 +205,7 @@ pub(crate) async fn observe(
         None => None,
     };
     let remote = remote.filter(|_| !facts.machine_is_gone());
-    let mut etcd_units = Vec::new();
+    let mut own_units = Vec::new();
     if let Some(remote) = &remote {
         let instances = read_instances(remote).await?;
         check_node_layout(&remote.name, &instances.machine, facts.plane)?;
@@ -219,14 +219,14 @@ pub(crate) async fn observe(
                 &remote.name,
                 obstacles.filter(|one| one.prevents_stop).collect(),
             )?;
-            etcd_units = remove_context::list_etcd_units(&instances, for_events.is_some());
         }
+        own_units = remove_context::list_own_units(&instances, facts.member, for_events.is_some());
     }
     let removal = Arc::new(RemoveContext {
         cx: cx.clone(),
         kube: kube.clone(),
         remote,
-        etcd_units,
+        own_units,
         is_retired: options.goal == RemoveGoal::Remove && !losses::comes_back(&options),
         plane: facts.plane || facts.member,
         membership,

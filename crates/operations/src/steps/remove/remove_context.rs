@@ -11,6 +11,7 @@ use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{Node, is_unreachable};
+use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::time::Duration;
 
@@ -24,11 +25,17 @@ const PLANE: &[&str] = &[
     "etcd",
 ];
 
-/// Whatever they are called, without `.service`.
-pub(super) fn list_etcd_units(instances: &EtcdInstances, with_events: bool) -> Vec<String> {
+/// Those of etcd and kube-proxy, whatever they are called, without `.service`.
+pub(super) fn list_own_units(
+    instances: &EtcdInstances,
+    is_member: bool,
+    with_events: bool,
+) -> Vec<String> {
     let for_events = events::find_member(instances).filter(|_| with_events);
     let members = instances.member.iter().chain(for_events);
-    let units = members.filter_map(|one| one.state.supervisor.unit()?.strip_suffix(".service"));
+    let members = members.filter(|_| is_member).map(|one| &one.state);
+    let components = members.chain(instances.machine.component(ComponentKind::KubeProxy));
+    let units = components.filter_map(|one| one.supervisor.unit()?.strip_suffix(".service"));
     // A backslash would mean something to the shell.
     units
         .filter(|unit| !unit.contains('\\'))
@@ -74,7 +81,7 @@ impl RemoveContext {
     /// What ends with the node.
     pub(super) fn services(&self) -> Vec<&str> {
         let usual = if self.plane { PLANE } else { &PLANE[..1] };
-        let own = self.etcd_units.iter().map(String::as_str);
+        let own = self.own_units.iter().map(String::as_str);
         let own = own.filter(|unit| !usual.contains(unit));
         usual.iter().copied().chain(own).collect()
     }
