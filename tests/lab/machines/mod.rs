@@ -403,7 +403,8 @@ impl TestLab {
             if child.try_wait().expect("a child").is_some() {
                 return false;
             }
-            let late = begin.elapsed() > Duration::from_secs(600);
+            // In an upgrade over four versions, 25 steps come before the first kill.
+            let late = begin.elapsed() > Duration::from_secs(1800);
             assert!(!late, "no {event} {step}");
             std::thread::sleep(Duration::from_millis(5));
         }
