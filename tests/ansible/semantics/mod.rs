@@ -47,6 +47,8 @@ fn outcomes(probes: &[SemanticsProbe], command: &mut Command) -> Vec<Json> {
     for name in ["files", "templates"] {
         std::os::unix::fs::symlink(Path::new(HERE).join("files"), dir.join(name)).expect("linked");
     }
+    // Ansible looks for an `include` of a task's argument only beside the playbook.
+    fs::copy(dir.join("files/n.j2"), dir.join("n.j2")).expect("copied");
     let names: Vec<String> = (0..probes.len()).map(|index| format!("r{index}")).collect();
     let mut tasks = Vec::new();
     for (probe, name) in probes.iter().zip(&names) {
