@@ -43,6 +43,7 @@ mod matrix;
 mod modules;
 mod node_troubles;
 mod nodes;
+mod ordinary;
 mod packages;
 mod patch;
 mod play;

@@ -200,5 +200,6 @@ pub(crate) fn view_of(health: &str) -> ClusterView {
         leader: Some(1),
         alarms: Vec::new(),
         stale: false,
+        configured_on: Default::default(),
     }
 }

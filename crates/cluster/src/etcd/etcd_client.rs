@@ -11,8 +11,9 @@ use etcd_client::{Channel, Client};
 use futures::future::{join_all, select_ok};
 use hyper_util::rt::TokioIo;
 use kopsrun_connection::SILENCE;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -57,6 +58,16 @@ enum ClientTls {
 }
 
 impl EtcdHost {
+    /// Returns whether this host's settings describe the member. Each member may advertise the same loopback URL to clients, so that says nothing.
+    pub(crate) fn is_host_of(&self, member: &EtcdMember) -> bool {
+        let peer_urls = self.settings.peer_urls();
+        let client_urls = self.settings.client_urls();
+        let is_own_client_url = |url: &String| !is_loopback(url) && client_urls.contains(url);
+
+        member.peer_urls.iter().any(|url| peer_urls.contains(url))
+            || member.client_urls.iter().any(is_own_client_url)
+    }
+
     fn explain_denial(&self, error: &EtcdError) -> EtcdError {
         let certificate = match &self.tls {
             ClientTls::Mutual(credentials) if !error.message_contains("user name is empty") => {
@@ -288,10 +299,19 @@ impl EtcdCluster {
         Ok(ClusterView {
             cluster_id,
             leader: agreed_leader(&members),
+            configured_on: self.match_hosts(&members),
             members,
             alarms,
             stale,
         })
+    }
+
+    fn match_hosts(&self, members: &[ObservedMember]) -> BTreeMap<String, u64> {
+        let matches = self.gates().filter_map(|gate| {
+            let own = members.iter().find(|seen| gate.is_host_of(&seen.member))?;
+            Some((gate.host_access.host().to_owned(), own.member.id))
+        });
+        matches.collect()
     }
 
     /// One member's health and status.
@@ -539,8 +559,13 @@ async fn read_client_tls(
 
 /// Returns the URL that other hosts use: the first one that is not a loopback address, if any.
 pub(crate) fn first(urls: &[String]) -> Option<&String> {
-    let local = |url: &&String| url.contains("127.0.0.1") || url.contains("localhost");
-    urls.iter().find(|url| !local(url)).or(urls.first())
+    urls.iter().find(|url| !is_loopback(url)).or(urls.first())
+}
+
+/// Returns whether the URL means another server on each host.
+fn is_loopback(url: &str) -> bool {
+    let host = etcd_settings::host_of(url);
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, EtcdError> {

@@ -10,11 +10,7 @@ use tokio::time::timeout;
 impl EtcdHost {
     /// Returns whether this host's member is in the list.
     pub(crate) fn is_in(&self, members: &[EtcdMember]) -> bool {
-        let (clients, peers) = (self.settings.client_urls(), self.settings.peer_urls());
-        members.iter().any(|member| {
-            member.client_urls.iter().any(|url| clients.contains(url))
-                || member.peer_urls.iter().any(|url| peers.contains(url))
-        })
+        members.iter().any(|member| self.is_host_of(member))
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::etcd::hex_id;
 use crate::etcd::quorum::VoterCount;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// One line of the member list.
@@ -111,6 +112,9 @@ pub struct ClusterView {
     pub alarms: Vec<String>,
     /// No quorum confirmed the member list, so it may be outdated.
     pub stale: bool,
+    /// By the inventory's name of a host, the id of the member that the host's own settings describe. A host that couldn't be read is missing.
+    #[serde(skip)]
+    pub configured_on: BTreeMap<String, u64>,
 }
 
 impl ClusterView {

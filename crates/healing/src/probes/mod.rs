@@ -22,8 +22,8 @@ use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::groups;
 use kopsrun_operations::engine::groups::etcd_hosts;
+use kopsrun_operations::facts::etcd::host_members::identify_member;
 use kopsrun_operations::facts::node;
-use kopsrun_operations::steps::members;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -313,7 +313,13 @@ impl NodeProber {
             .host
             .as_deref()
             .filter(|_| self.has_member(watched))?;
-        members::of_host(&self.site, etcd?, host)
+        let view = etcd?;
+        identify_member(&self.site, view, host).unwrap_or_else(|_| {
+            // The policy must not take an unknown member for none, so it counts as one that the quorum needs.
+            view.members
+                .iter()
+                .find(|seen| seen.healthy() && !seen.member.learner)
+        })
     }
 
     fn observation(

@@ -20,6 +20,7 @@ use kopsrun_journal::NullSink;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::{StepFailure, WaitControl};
 use kopsrun_operations::facts::controllers;
+use kopsrun_operations::facts::etcd::host_members;
 use kopsrun_operations::facts::etcd::status;
 use kopsrun_operations::facts::fence::describe_machine;
 use kopsrun_operations::facts::node::parse_labels as written;
@@ -453,7 +454,7 @@ impl Remediator {
             return;
         };
         // Members are often called otherwise than their hosts.
-        if let Some(own) = members::of_host(&self.site, &view, host)
+        if let Some(own) = host_members::find_member(&self.site, &view, host)
             && let Err(error) = members::move_leader_away(&etcd, &view, own.member.id).await
         {
             tracing::warn!("cannot move etcd leadership away from {host}: {error}");

@@ -6,12 +6,13 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{
     Operation, OperationPlan, PlanPart, RunContext, StepCheck, StepFailure, StepsEnd, groups,
 };
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::fence::{HostPower, is_out_of_service};
 use crate::facts::node;
 use crate::steps::fence::release_pods::{FencedNode, set_out_of_service};
 use crate::steps::fence::switch_power;
-use crate::steps::{lock_cluster, members};
+use crate::steps::lock_cluster;
 use kopsrun_cluster::kube::is_ready;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -54,7 +55,7 @@ impl Operation for UnfenceOptions {
                 .cluster_view()
                 .await
                 .map_err(StepFailure::from)?;
-            members::of_host(site, &view, host).is_some()
+            host_members::find_member(site, &view, host).is_some()
         } else {
             found.is_some()
         };

@@ -7,7 +7,7 @@ use crate::run_details::{RunDetails, RunRow};
 use axum::response::Response;
 use jiff::Timestamp;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::steps::members::find_member_host;
+use kopsrun_operations::facts::etcd::host_members::find_member_host;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use std::collections::BTreeSet;

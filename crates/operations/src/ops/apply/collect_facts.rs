@@ -10,6 +10,7 @@ use crate::engine::groups;
 use crate::engine::run_identity::RunIdentity;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::cluster_identity;
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::host::{has_path, read_machine_id, read_package_versions};
 use crate::facts::node::{self, api};
@@ -17,7 +18,6 @@ use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
 use crate::ops::{configure, upgrade};
 use crate::steps::labels_taints::is_plane_taint;
-use crate::steps::members;
 use crate::steps::{join, maintenance_cordon};
 use futures::future::join_all;
 use kopsrun_cluster::ReleaseVersion;
@@ -162,7 +162,7 @@ impl<'a> LiveCluster<'a> {
     }
 
     pub(super) fn member_of(&self, host: &str) -> Option<&ObservedMember> {
-        members::of_host(self.site, self.view.as_ref()?, host)
+        host_members::find_member(self.site, self.view.as_ref()?, host)
     }
 
     async fn read_host(&self, host: &str, spec: &ClusterSpec) -> Result<DeclaredHost, StepFailure> {

@@ -12,12 +12,12 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::engine::groups;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::package_manager;
 use crate::facts::{concurrent_maintenance, recent_backup};
 use crate::facts::{machine, node};
 use crate::steps::lock_cluster;
-use crate::steps::members;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
 use crate::steps::{maintenance_cordon, readiness};
 use crate::wording::{count_of, list_some};
@@ -319,7 +319,7 @@ async fn order_waves(
         }
         // What is out of service comes first.
         servers.sort_by_cached_key(|target| {
-            let own = members::of_host(site, &view, &target.host);
+            let own = host_members::find_member(site, &view, &target.host);
             let serves = own.is_none_or(ObservedMember::healthy)
                 && change.report()[&target.host].out_of_service_since.is_none();
             (

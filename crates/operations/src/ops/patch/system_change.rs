@@ -7,8 +7,8 @@ use super::{PatchOptions, RebootPolicy};
 use crate::engine::StepFailure;
 use crate::engine::fan_out::join_hosts;
 use crate::engine::groups::FEW_WORKERS;
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
-use crate::steps::members;
 use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
@@ -96,7 +96,7 @@ impl SystemChange {
         let boot_id = packages.remote.read_kernel().await?.boot_id;
         wait(rollout, host, async || {
             if is_member
-                && !members::of_host(
+                && !host_members::find_member(
                     &rollout.cx.site,
                     &status::etcd(&rollout.cx.site).await?.view,
                     host,

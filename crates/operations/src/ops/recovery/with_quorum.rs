@@ -4,8 +4,9 @@ use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
 use crate::engine::{StepFailure, groups};
 use crate::facts::control_plane;
 use crate::facts::etcd::detect_quorum;
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::{corruption, status, stored_data};
-use crate::steps::{members, update_apiservers};
+use crate::steps::update_apiservers;
 use kopsrun_cluster::ClusterView;
 
 impl DisasterFacts<'_> {
@@ -40,7 +41,7 @@ impl DisasterFacts<'_> {
         if !view.has_alarm("NOSPACE") {
             return format!(": kopsrun replace-node {host} --discard-data");
         }
-        match members::of_host(self.site, view, host).filter(|seen| !seen.healthy()) {
+        match host_members::find_member(self.site, view, host).filter(|seen| !seen.healthy()) {
             Some(seen) => format!(
                 ", first remove its member: kopsrun etcd remove {:x}",
                 seen.member.id
@@ -199,7 +200,9 @@ impl DisasterFacts<'_> {
         next: Option<&String>,
         has_to_change: bool,
     ) -> impl Iterator<Item = u64> {
-        let id = |host: &str| members::of_host(self.site, view, host).map(|seen| seen.member.id);
+        let id = |host: &str| {
+            host_members::find_member(self.site, view, host).map(|seen| seen.member.id)
+        };
         let owned: Vec<u64> = self
             .site
             .inventory

@@ -11,10 +11,10 @@ use crate::engine::{StepFailure, groups};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::rotation::{FINISH_HINT, KeyPurpose};
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::{events, status};
 use crate::facts::machine::refuse_obstacles;
 use crate::facts::{control_plane, node};
-use crate::steps::members;
 use crate::steps::reconfigure::replace_files::check_restarts;
 use crate::wording::list_some;
 use kopsrun_cluster::kube::is_ready;
@@ -169,7 +169,7 @@ impl RotateContext {
         let known = Vec::from_iter(
             hosts
                 .iter()
-                .filter_map(|host| Some(members::of_host(site, &view, host)?.member.id)),
+                .filter_map(|host| Some(host_members::find_member(site, &view, host)?.member.id)),
         );
         let mut faults = Vec::from_iter(
             view.members

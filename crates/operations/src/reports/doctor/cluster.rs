@@ -8,13 +8,13 @@ use crate::facts::certs::list_certs::SOON;
 use crate::facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState as Ending,
 };
+use crate::facts::etcd::host_members::find_member_host;
 use crate::facts::etcd::status::{EtcdStatus, SPLIT_ADVICE};
 use crate::facts::node;
 use crate::ops::upgrade::is_supported_skew;
 use crate::reports::cluster_status::{
     BackupOverview, ClusterOverview, KubernetesOverview, NO_CLUSTER, api_hosts, renew_kubelet_hint,
 };
-use crate::steps::members::find_member_host;
 use crate::tools::backup::schedule::JobOverview;
 use crate::wording::count_of;
 use jiff::Timestamp;

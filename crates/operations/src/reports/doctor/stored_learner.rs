@@ -3,7 +3,7 @@
 
 use super::{CLUSTER, DoctorFinding, FindingState};
 use crate::engine::cluster_site::ClusterSite;
-use crate::steps::members;
+use crate::facts::etcd::host_members;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings;
@@ -15,8 +15,12 @@ pub(super) async fn check(
     hosts: &[&str],
 ) -> Option<DoctorFinding> {
     let is_affected = |host: &str| {
-        let version =
-            ReleaseVersion::parse(&members::of_host(site, view, host)?.status.as_ref()?.version)?;
+        let version = ReleaseVersion::parse(
+            &host_members::find_member(site, view, host)?
+                .status
+                .as_ref()?
+                .version,
+        )?;
         Some(version.minor == 5 && (1..20).contains(&version.patch))
     };
     let remote = site

@@ -3,11 +3,11 @@
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_requests::{self, ClientCredentials};
 use crate::facts::configuration::pod::{self, HttpProbe};
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::settings;
-use crate::steps::members;
 use crate::steps::readiness::{self, ReadinessConditions};
 use crate::wording::describe_last_error;
 use kopsrun_cluster::host_access::HostAccess;
@@ -149,7 +149,7 @@ impl<'a> ComponentWatch<'a> {
                     .await
                     .map_err(|why| why.message)?
                     .view;
-                if !members::of_host(&cx.site, &view, &remote.name)
+                if !host_members::find_member(&cx.site, &view, &remote.name)
                     .is_some_and(ObservedMember::healthy)
                 {
                     return Err("its member is not healthy".to_owned());

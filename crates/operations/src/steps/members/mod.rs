@@ -9,10 +9,8 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::certs::etcd_member_certs;
 use crate::facts::etcd::{corruption, status};
-use crate::facts::urls::host_and_port;
-use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember};
 use kopsrun_journal::RunEnd;
 use rules::{check_rules, describe_member};
 use std::sync::{Arc, OnceLock};
@@ -160,31 +158,6 @@ impl Operation for MemberChange {
             Some((_, why)) => OperationReport::failed(why),
         })
     }
-}
-
-/// The member that lives on this host: by the host's addresses, or the name that it may have.
-pub fn of_host<'a>(
-    site: &ClusterSite,
-    view: &'a ClusterView,
-    host: &str,
-) -> Option<&'a ObservedMember> {
-    let addresses = etcd_member_certs::addresses(site, host);
-    let name = (site.variable)(host, "etcd_member_name");
-    let lives_there = |seen: &&ObservedMember| {
-        let mut urls = seen.member.peer_urls.iter();
-        urls.any(|url| host_and_port(url).is_some_and(|(at, _)| addresses.contains(at.as_str())))
-    };
-    let named = |seen: &&ObservedMember| seen.member.name == name.as_deref().unwrap_or(host);
-    let mut members = view.members.iter();
-    members
-        .find(lives_there)
-        .or_else(|| view.members.iter().find(named))
-}
-
-/// The reverse of [`of_host`], among the hosts of the group `etcd`.
-pub fn find_member_host(site: &ClusterSite, view: &ClusterView, id: u64) -> Option<String> {
-    let mut hosts = crate::engine::groups::etcd_hosts(site).into_iter();
-    hosts.find(|host| of_host(site, view, host).is_some_and(|seen| seen.member.id == id))
 }
 
 /// Whether the member with this id may leave now; what that means, in sentences.

@@ -4,6 +4,7 @@ use super::facts::MemberHost;
 use super::member_settings::address;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::facts::etcd::host_members::is_named_after;
 use crate::facts::urls::url_host;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
@@ -31,12 +32,6 @@ pub(super) fn inventory_addresses(site: &ClusterSite, host: &str) -> InventoryAd
 
 fn is_ip(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok()
-}
-
-/// `db1.example.com` belongs to the hosts `db1` and `DB1.corp`.
-fn is_named_after(name: &str, host: &str) -> bool {
-    let label = |name: &str| name.split('.').next().map(str::to_lowercase);
-    !is_ip(name) && label(name) == label(host)
 }
 
 /// The successor of a member gets its URLs. A further member gets URLs of the form that those of `peers` have. Pure.

@@ -113,6 +113,7 @@ impl EtcdModel {
                 leader: Some(self.leader),
                 alarms: Vec::new(),
                 stale: false,
+                configured_on: Default::default(),
             },
             hosts: HostsByMember::default(),
             term_stable: true,

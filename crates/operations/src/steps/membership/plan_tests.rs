@@ -63,6 +63,7 @@ fn facts(states: &[MemberHealth]) -> MembershipFacts {
             leader: Some(1),
             alarms: Vec::new(),
             stale: states.iter().filter(|h| **h == well()).count() < states.len() / 2 + 1,
+            configured_on: Default::default(),
         },
         hosts: HostsByMember(
             (1..=states.len() as u64)

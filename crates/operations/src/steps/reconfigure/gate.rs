@@ -2,6 +2,7 @@
 
 use super::{PAUSE, Reconfigure};
 use crate::engine::{StepFailure, groups};
+use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::node::api;
 use crate::steps::members;
@@ -102,7 +103,7 @@ impl Reconfigure<'_> {
     pub(super) fn find_member<'v>(&self, view: &'v ClusterView) -> Option<&'v ObservedMember> {
         match self.gate {
             GateRule::AllMembersHealthy(id) => view.by_id(id),
-            _ => members::of_host(&self.cx.site, view, self.host),
+            _ => host_members::find_member(&self.cx.site, view, self.host),
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::RemoveContext;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::etcd::host_members::identify_member;
 use crate::facts::etcd::{events, status};
 use crate::steps::members;
 use crate::steps::membership::remove_member::MemberRemoval;
@@ -29,7 +30,7 @@ pub(super) async fn membership(
 ) -> Result<(EtcdMembership, Option<Vec<String>>), StepFailure> {
     let (etcd, _) = status::open(site).await?;
     let view = etcd.cluster_view().await?;
-    let id = members::of_host(site, &view, host).map(|seen| seen.member.id);
+    let id = identify_member(site, &view, host)?.map(|seen| seen.member.id);
     let notes = id.map(|id| members::can_remove(&view, id)).transpose()?;
     if id.is_some() {
         crate::facts::etcd::status::require_no_split(&etcd).await?;
@@ -69,7 +70,7 @@ pub(super) async fn events_membership(
     };
     let read = async {
         let view = etcd.cluster_view().await?;
-        let id = members::of_host(&cx.site, &view, host).map(|seen| seen.member.id);
+        let id = identify_member(&cx.site, &view, host)?.map(|seen| seen.member.id);
         id.map(|id| members::can_remove(&view, id)).transpose()?;
         Ok(id)
     };

@@ -1,0 +1,3 @@
+//! Clusters and inventories as people have them. Needs root and the lab.
+
+mod public_addresses;
