@@ -18,13 +18,13 @@ use crate::language::value::Value;
 use crate::operations::engine::cluster_site::{
     ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation,
 };
+use crate::operations::engine::host_variables::HostVariables;
 use crate::operations::engine::playbook_path::{self, StepFiles};
 use crate::operations::engine::{RunContext, RunMode};
 use crate::operations::{self, OperationRequest, engine};
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
 use clap::Args;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -229,15 +229,14 @@ impl OperationArgs {
             Ok(pool.lazy_link(&variables.resolve_target(host, &pool)?))
         };
         let stores = if self.stores.is_empty() {
-            &backup_stores::names(variables.of_all(backup_stores::VARIABLE))
+            &backup_stores::names(variables.of_all(backup_stores::VARIABLE)?)
         } else {
             &self.stores
         };
         let stores = backup_stores::open(stores, &reach, context)?;
-        Ok(ClusterSite {
+        let site = ClusterSite {
             target: lookups.target,
-            value: lookups.value,
-            variable: lookups.variable,
+            variables: HostVariables::new(lookups.render),
             escalate: lookups.escalate,
             make_lookups,
             connect: Arc::new(SshTransport::new(pool.clone())),
@@ -265,7 +264,12 @@ impl OperationArgs {
             etcd_cluster: kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind::Main,
             inventory,
             pool,
-        })
+        };
+        site.check_addresses().map_err(|why| CliFailure {
+            kind: ExitKind::Input,
+            ..why.into()
+        })?;
+        Ok(site)
     }
 
     fn request(
@@ -366,14 +370,14 @@ impl RenderedVariables {
                 connection: connection.clone(),
                 settings: Arc::clone(&settings),
             });
-            let [of_target, of_value, of_become] = [(); 3].map(|()| Arc::clone(&variables));
+            let of_target = Arc::clone(&variables);
+            let of_become = Arc::clone(&variables);
             let (pool, user, escalation) = (pool.clone(), user.clone(), escalation.clone());
             InventoryLookups {
                 target: Arc::new(move |host| of_target.resolve_target(host, &pool)),
-                value: Arc::new(move |host, name| {
-                    Ok(of_value.value(host, name)?.map(|value| value.to_json()))
+                render: Arc::new(move |host, name| {
+                    Ok(variables.value(host, name)?.map(|value| value.to_json()))
                 }),
-                variable: Arc::new(move |host, name| variables.text(host, name)),
                 escalate: Arc::new(move |host| {
                     of_become.escalation(host, user.as_deref(), &escalation)
                 }),
@@ -389,7 +393,7 @@ impl RenderedVariables {
     ) -> Result<ConnectionTarget, engine::StepFailure> {
         let failure = OnceLock::new();
         let variable = |name: &str| {
-            let text = self.checked_text(host, name);
+            let text = self.text(host, name);
             text.map_err(|why| failure.set(why)).ok()?
         };
         let target = ConnectionTarget::resolve(host, &variable, pool.settings());
@@ -397,11 +401,7 @@ impl RenderedVariables {
         Ok(target?)
     }
 
-    fn text(&self, host: &str, name: &str) -> Option<String> {
-        self.checked_text(host, name).ok()?
-    }
-
-    fn checked_text(&self, host: &str, name: &str) -> Result<Option<String>, engine::StepFailure> {
+    fn text(&self, host: &str, name: &str) -> Result<Option<String>, engine::StepFailure> {
         Ok(match self.value(host, name)? {
             None if name == "ansible_connection" => self.connection.clone(),
             value => value.map(|value| value.to_text()),
@@ -422,9 +422,12 @@ impl RenderedVariables {
     }
 
     /// A variable of the group `all`.
-    fn of_all(&self, name: &str) -> Option<Value> {
-        self.render(self.inventory.group_vars("all").ok()?, name)
-            .ok()?
+    fn of_all(&self, name: &str) -> Result<Option<Value>, CliFailure> {
+        self.render(self.inventory.group_vars("all")?, name)
+            .map_err(|why| {
+                let message = format!("the variable {name} can't be rendered: {why}");
+                CliFailure::new(ExitKind::Input, message)
+            })
     }
 
     fn render(&self, vars: InventoryVars, name: &str) -> Result<Option<Value>, String> {
@@ -445,29 +448,30 @@ impl RenderedVariables {
         host: &str,
         user: Option<&str>,
         typed: &BecomeSettings,
-    ) -> Option<host::BecomeUser> {
-        let login = self
-            .text(host, "ansible_user")
-            .or_else(|| self.text(host, "ansible_ssh_user"))
-            .or_else(|| user.map(str::to_owned));
-        if login.as_deref() == Some("root") {
-            return None;
+    ) -> Result<Option<host::BecomeUser>, engine::StepFailure> {
+        let login = match self.text(host, "ansible_user")? {
+            None => self.text(host, "ansible_ssh_user")?,
+            named => named,
+        };
+        let login = login.as_deref().or(user);
+        if login == Some("root") {
+            return Ok(None);
         }
-        let wanted = self.value(host, "ansible_become").ok().flatten();
+        let wanted = self.value(host, "ansible_become")?;
         let wanted = wanted.is_some_and(|value| BecomeSettings::is_enabled_by(&value));
         if !typed.enabled && !wanted && login.is_none() {
-            return None;
+            return Ok(None);
         }
+
         let variable = |name: &str| {
-            let value = self.value(host, name).ok().flatten();
             let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
-            Ok::<_, Infallible>(value.filter(is_set).map(|value| value.to_text()))
+            let value = self.value(host, name)?.filter(is_set);
+            Ok::<_, engine::StepFailure>(value.map(|value| value.to_text()))
         };
-        let Ok(found) = typed.resolve_user(variable, |_| Ok(None));
-        Some(host::BecomeUser {
+        Ok(Some(host::BecomeUser {
             user: "root".to_owned(),
-            ..found
-        })
+            ..typed.resolve_user(variable, |_| Ok(None))?
+        }))
     }
 }
 

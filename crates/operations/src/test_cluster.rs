@@ -1,6 +1,7 @@
 //! A cluster that is only an inventory, for the tests of whole plans. Its connections lead nowhere: a plan never uses them.
 
 use crate::engine::cluster_site::{ClusterSite, JobDirectory, NoConfirmation};
+use crate::engine::host_variables::HostVariables;
 use crate::engine::playbook_path::StepFiles;
 use crate::engine::{Operation, OperationPlan, RunContext, RunMode, groups};
 use crate::steps::rolling::{NodeChange, RollingContext, RollingTarget};
@@ -42,12 +43,13 @@ fn make_site(dir: &Path) -> ClusterSite {
         "kube_network_manifest" => Some(network.display().to_string()),
         _ => None,
     };
-    let (value, settings) = (variable.clone(), pool.settings().clone());
+    let settings = pool.settings().clone();
     ClusterSite {
         target: Arc::new(move |host| Ok(ConnectionTarget::resolve(host, &|_| None, &settings)?)),
-        variable: Arc::new(variable),
-        value: Arc::new(move |host, name| Ok(value(host, name).map(Into::into))),
-        escalate: Arc::new(|_| None),
+        variables: HostVariables::new(Arc::new(move |host, name| {
+            Ok(variable(host, name).map(Into::into))
+        })),
+        escalate: Arc::new(|_| Ok(None)),
         make_lookups: Arc::new(|_| unreachable!("a plan reads no other inventory")),
         connect: Arc::new(SshTransport::new(pool.clone())),
         request: PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), Arc::clone(&inventory)),

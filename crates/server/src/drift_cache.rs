@@ -80,6 +80,7 @@ impl DriftCache {
         let inventory =
             inventory.map_err(|fault| format!("the inventory can't be read: {}", fault.message))?;
         let site = self.site.with_inventory(Arc::new(inventory));
+        let site = site.map_err(|why| why.message)?;
         apply::find_drift(&site).await.map_err(|why| why.message)
     }
 

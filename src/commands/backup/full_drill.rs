@@ -12,6 +12,7 @@ use crate::journal::{EventSink, MessageLevel, RunEvent};
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
+use crate::operations::engine::variables;
 use jiff::Timestamp;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -59,7 +60,7 @@ impl<'a> FullDrill<'a> {
         let make = format!("create one on the controller: kopsrun bundle --to {version}");
         let bundle = match bundle {
             Some(path) => Some(context.path(path)),
-            None => declared_bundle(site),
+            None => declared_bundle(site)?,
         };
         let bundle = bundle.ok_or_else(|| {
             let why = "a full drill needs --bundle: its machines reach no package repository and no registry";
@@ -205,10 +206,12 @@ impl<'a> FullDrill<'a> {
     }
 }
 
-fn declared_bundle(site: &ClusterSite) -> Option<PathBuf> {
-    let host = groups::control_plane_hosts(site).into_iter().next()?;
-    let named = (site.variable)(&host, "kube_bundle").filter(|path| !path.is_empty())?;
-    Some(Path::new(&(site.variable)(&host, "inventory_dir")?).join(named))
+fn declared_bundle(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
+    let Some(host) = groups::control_plane_hosts(site).into_iter().next() else {
+        return Ok(None);
+    };
+    let named = site.variable(&host, variables::KUBE_BUNDLE)?;
+    Ok(named.map(|path| site.resolve_path(&host, &path)))
 }
 
 fn lab_name() -> String {

@@ -3,6 +3,7 @@
 use super::logins::{self, HostLogins};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
+use crate::operations::engine::variables;
 use crate::operations::wording::count_of;
 
 /// More names than these are counted.
@@ -30,8 +31,12 @@ pub(super) fn text(
     line("workers", &list_names(&groups::workers(site)));
     let provisioner = hosts
         .first()
-        .and_then(|host| (site.variable)(host, "provisioner"));
-    line("provisioner", provisioner.as_deref().unwrap_or("not set"));
+        .map(|host| site.variable(host, variables::PROVISIONER));
+    match provisioner {
+        Some(Ok(Some(name))) => line("provisioner", &name),
+        Some(Err(why)) => line("provisioner", &why.message),
+        _ => line("provisioner", "not set"),
+    }
     if let Some(summary) = logins.summary() {
         line("SSH", &summary);
     }

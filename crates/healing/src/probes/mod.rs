@@ -22,6 +22,7 @@ use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::groups;
 use kopsrun_operations::engine::groups::etcd_hosts;
+use kopsrun_operations::engine::host_addresses::HostAddresses;
 use kopsrun_operations::facts::etcd::host_members::identify_member;
 use kopsrun_operations::facts::node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -253,16 +254,9 @@ impl NodeProber {
                     ProbeKind::Etcd {} => (of_member(member), None),
                     ProbeKind::Http { .. } | ProbeKind::Tcp { .. } => {
                         let host = watched.host.as_deref();
-                        // Not `ansible_host`: it may be a public address, where only SSH is open.
-                        let address = ["ip", "access_ip"]
-                            .iter()
-                            .find_map(|name| (self.site().variable)(host?, name));
-                        (
-                            self.web
-                                .probe(kube, watched, address.as_deref(), check)
-                                .await,
-                            None,
-                        )
+                        let addresses = host.map(|host| self.site().addresses(host));
+                        let address = addresses.as_ref().and_then(HostAddresses::private);
+                        (self.web.probe(kube, watched, address, check).await, None)
                     }
                     ProbeKind::Prometheus { url, query } => {
                         (queries.result_for_node(watched, url, query), None)

@@ -1,6 +1,7 @@
 //! What an operation works with: the inventory, the ways to its hosts, where records and backups lie, and the person.
 
 use crate::engine::host_attempts::{DownHosts, PendingHosts};
+use crate::engine::host_variables::{HostVariables, RenderVariable};
 use crate::engine::playbook_path::StepFiles;
 use crate::engine::{StepFailure, until_stopped};
 use kopsrun_backup::DecryptionKeys;
@@ -25,13 +26,9 @@ const SLOW: std::time::Duration = std::time::Duration::from_millis(1500);
 
 /// From a host's name to the way to it.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
-/// From a host's name and a variable's to its text.
-pub type HostVariable = dyn Fn(&str, &str) -> Option<String> + Send + Sync;
-/// The same for lists and mappings. An error: its template can't be rendered.
-pub type HostValue =
-    dyn Fn(&str, &str) -> Result<Option<serde_json::Value>, StepFailure> + Send + Sync;
 /// From a host's name to the way to root there; none where the login user is root.
-pub type BecomeOptions = dyn Fn(&str) -> Option<host::BecomeUser> + Send + Sync;
+pub type BecomeOptions =
+    dyn Fn(&str) -> Result<Option<host::BecomeUser>, StepFailure> + Send + Sync;
 
 /// From an inventory to the ways to read it.
 pub type MakeLookups = dyn Fn(&Arc<Inventory>) -> InventoryLookups + Send + Sync;
@@ -39,8 +36,7 @@ pub type MakeLookups = dyn Fn(&Arc<Inventory>) -> InventoryLookups + Send + Sync
 /// The parts of a [`ClusterSite`] that depend on its inventory.
 pub struct InventoryLookups {
     pub target: Arc<HostRoute>,
-    pub variable: Arc<HostVariable>,
-    pub value: Arc<HostValue>,
+    pub render: Arc<RenderVariable>,
     pub escalate: Arc<BecomeOptions>,
 }
 
@@ -51,9 +47,8 @@ pub struct ClusterSite {
     pub pool: ConnectionPool,
     /// How a host of the inventory is reached.
     pub target: Arc<HostRoute>,
-    /// A variable of a host in the inventory, rendered, as text.
-    pub variable: Arc<HostVariable>,
-    pub value: Arc<HostValue>,
+    /// Read through [`Self::variable`] and [`Self::addresses`].
+    pub variables: HostVariables,
     /// How root is reached where the login user isn't root.
     pub escalate: Arc<BecomeOptions>,
     pub make_lookups: Arc<MakeLookups>,
@@ -123,20 +118,21 @@ impl From<LinkError> for StepFailure {
 
 impl ClusterSite {
     /// A path of the controller that a variable of `host` names. A relative one begins at the inventory's directory, `~` at the home.
-    pub(crate) fn resolve_path(&self, host: &str, path: &str) -> PathBuf {
-        let base = (self.variable)(host, "inventory_dir").unwrap_or_default();
+    pub fn resolve_path(&self, host: &str, path: &str) -> PathBuf {
+        let base = self.inventory_dir(host);
         // Our own path, or the operator's.
         PathBuf::from(base).join(expand_home(path, &self.request.environment))
     }
 
     /// The same cluster, with its inventory read again or with more hosts.
-    #[must_use]
-    pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Self {
+    ///
+    /// # Errors
+    /// As [`Self::check_addresses`].
+    pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Result<Self, StepFailure> {
         let lookups = (self.make_lookups)(&inventory);
         let mut site = Self {
             target: lookups.target,
-            variable: lookups.variable,
-            value: lookups.value,
+            variables: self.variables.with_source(lookups.render),
             escalate: lookups.escalate,
             inventory: Arc::clone(&inventory),
             // A name may lead to another machine now.
@@ -144,7 +140,8 @@ impl ClusterSite {
             ..self.clone()
         };
         site.request.inventory = inventory;
-        site
+        site.check_addresses()?;
+        Ok(site)
     }
 
     /// The same site, where each host is tried and its model is read only once, and a silent host is not waited for.
@@ -215,13 +212,16 @@ impl ClusterSite {
         skips_silent: bool,
     ) -> Result<RemoteHost, LinkFailure> {
         let target = (self.target)(name).map_err(LinkFailure::Config)?;
+        let escalate = (self.escalate)(name).map_err(LinkFailure::Config)?;
+        self.declared_addresses(name).map_err(LinkFailure::Config)?;
+
         let link = self.pool.lazy_link(&target);
         let connected = self.connect_link(&link, skips_silent).await;
         connected.map_err(LinkFailure::Link)?;
         Ok(RemoteHost {
             name: name.to_owned(),
             link,
-            escalate: (self.escalate)(name),
+            escalate,
             etcd_cluster: self.etcd_cluster,
             model_cache: self.model_caches.get(name).cloned(),
             on_change: self.on_change.clone(),

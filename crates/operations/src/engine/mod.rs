@@ -8,8 +8,10 @@ pub(crate) mod fan_out;
 pub mod first_answers;
 pub mod groups;
 pub mod hooks;
+pub mod host_addresses;
 pub mod host_attempts;
 pub mod host_files;
+pub mod host_variables;
 pub(crate) mod intents;
 pub(crate) mod locks;
 mod no_access;
@@ -24,6 +26,7 @@ pub(crate) mod shown_plan;
 pub(crate) mod step;
 pub mod step_directory;
 pub(crate) mod tagged_playbook;
+pub mod variables;
 mod wait;
 
 pub(crate) use operation::Operation;

@@ -3,12 +3,10 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step_directory::{self, OwnStepFiles};
+use crate::engine::variables::KOPSRUN_STEPS;
 use kopsrun_journal::{RecordedRun, RunMeta};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-
-/// The inventory variable that does what `--steps` does.
-const VARIABLE: &str = "kopsrun_steps";
 
 /// Where the operator's step files come from. Clones share what was read, so a run and its child runs use the files of the plan.
 #[derive(Clone)]
@@ -75,23 +73,21 @@ pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure
 fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
     let mut first: Option<(String, PathBuf)> = None;
     for host in site.inventory.hosts() {
-        let vars = site.inventory.vars(&host);
-        if !vars.is_ok_and(|vars| vars.contains_key(VARIABLE)) {
+        let Some(value) = site.variable(&host, KOPSRUN_STEPS)? else {
             continue;
-        }
-        let value = (site.value)(&host, VARIABLE)?.unwrap_or_default();
+        };
         let path = value.as_str().filter(|path| !path.is_empty());
         let path = path.ok_or_else(|| {
             StepFailure::new(format!(
-                "{host}: `{VARIABLE}` is {value}, but must be the path of a directory"
+                "{host}: `{KOPSRUN_STEPS}` is {value}, but must be the path of a directory"
             ))
         })?;
         let dir = step_directory::open(&site.resolve_path(&host, path))
-            .map_err(|why| why.hint(format!("the inventory variable {VARIABLE} names it")))?;
+            .map_err(|why| why.hint(format!("the inventory variable {KOPSRUN_STEPS} names it")))?;
         let (other, used) = first.get_or_insert_with(|| (host.to_string(), dir.clone()));
         if *used != dir {
             return Err(StepFailure::new(format!(
-                "{other} and {host} have different values of `{VARIABLE}`"
+                "{other} and {host} have different values of `{KOPSRUN_STEPS}`"
             ))
             .hint("set it once, for the group `all`"));
         }

@@ -2,13 +2,13 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::engine::variables::FENCE;
 use crate::facts::node;
 use kopsrun_cluster::kube::{Node, machine_id, taints};
 use kopsrun_power::clouds::CloudMachine;
 use kopsrun_power::{CloudError, FenceDevice, PowerState, is_same_uuid};
 use serde_json::Value as Json;
 
-const VARIABLE: &str = "fence";
 /// Kubernetes takes the pods and volumes from a node that has this taint and isn't Ready (<https://kep.k8s.io/2268>).
 pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
@@ -24,7 +24,7 @@ fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, StepFai
     if !site.inventory.has_host(host) {
         return Ok(None);
     }
-    Ok((site.value)(host, VARIABLE)?.filter(|fence| !fence.is_null()))
+    site.variable(host, FENCE)
 }
 
 /// Also where it is wrong: whoever uses it will say so.

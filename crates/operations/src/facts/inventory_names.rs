@@ -2,17 +2,10 @@
 
 use super::kubespray_variables;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::OF_CLUSTER;
 use crate::engine::{StepFailure, groups};
 use host::suggestions::nearest;
 use std::collections::BTreeSet;
-
-/// The variables that describe a cluster.
-pub(super) const VARIABLES: &str = "access_ip additional_no_proxy apiserver_loadbalancer_domain_name cluster_name containerd_registries_mirrors dns_domain http_proxy \
-    https_proxy kube_addon_manifests kube_bundle kube_control_plane_files kube_encrypt_secret_data kube_image_repo \
-    kube_network_manifest kube_package_repository kube_pods_subnet kube_proxy_configuration kube_service_addresses kube_version \
-    kubeadm_cluster_configuration kubeadm_ignore_preflight_errors kubeadm_patches kubelet_cgroup_driver kubelet_configuration \
-    loadbalancer_apiserver nginx_image_repo nginx_image_tag no_proxy no_proxy_exclude_workers node_labels node_taints \
-    supplementary_addresses_in_ssl_keys";
 
 /// One word differs a little, or is cut short: kubespray has hundreds of variables that begin as ours do. Short words are all near each other.
 fn is_misspelling(name: &str, known: &str) -> bool {
@@ -36,11 +29,12 @@ fn is_misspelling(name: &str, known: &str) -> bool {
 }
 
 fn find_meant(name: &str) -> Option<&'static str> {
-    let meant = VARIABLES
-        .split(' ')
+    let meant = OF_CLUSTER
+        .iter()
+        .copied()
         .find(|known| is_misspelling(name, known))?;
-    let is_known = VARIABLES.split(' ').any(|known| known == name)
-        || kubespray_variables::list_unread().contains_key(name);
+    let is_known =
+        OF_CLUSTER.contains(&name) || kubespray_variables::list_unread().contains_key(name);
     (!is_known).then_some(meant)
 }
 
@@ -68,7 +62,7 @@ pub(crate) fn check_variable_names(
 /// Notes on hosts and values that the inventory has, and that have no effect.
 pub(crate) fn warn_of_ignored(site: &ClusterSite) -> Vec<String> {
     let repeated = site.inventory.list_repeated_vars().into_iter();
-    let ours = repeated.filter(|(name, ..)| VARIABLES.split(' ').any(|known| known == *name));
+    let ours = repeated.filter(|(name, ..)| OF_CLUSTER.contains(name));
     let notes = ours.map(|(name, first, other)| {
         format!("IGNORED: `{name}` in {first}, because {other} replaces it whole")
     });
@@ -101,7 +95,7 @@ mod tests {
             assert!(find_meant(name).is_some(), "{name}");
         }
         let others = "kubeadm_images kubeadm_patches_dir kube_control_plane_port kubeadm_phases go_proxy _kube_version";
-        for name in others.split(' ').chain(VARIABLES.split(' ')) {
+        for name in others.split(' ').chain(OF_CLUSTER.iter().copied()) {
             assert_eq!(find_meant(name), None, "{name}");
         }
     }

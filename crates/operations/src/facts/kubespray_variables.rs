@@ -1,8 +1,8 @@
 //! kubespray's variables in the inventory of a cluster that kopsrun creates. Many have the same names, so people expect all to work.
 
-use super::inventory_names::VARIABLES;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::{self, OF_CLUSTER};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,8 +55,9 @@ pub(crate) fn refuse_unsupported(site: &ClusterSite, hosts: &[String]) -> Result
     let mut hints = Vec::new();
     for (name, supported, way_out) in UNSUPPORTED {
         for host in hosts {
-            if let Some(value) =
-                (site.value)(host, name)?.filter(|value| !is_supported(value, supported))
+            if let Some(value) = site
+                .variable(host, variables::unsupported(name))?
+                .filter(|value| !is_supported(value, supported))
             {
                 hints.push(format!("`{name}: {value}`: {way_out}"));
                 break;
@@ -85,7 +86,10 @@ pub(crate) fn warn_of_unused(site: &ClusterSite, hosts: &[String]) -> Option<Str
                 continue;
             };
             // A template that needs kubespray's defaults can't be rendered.
-            let value = (site.value)(host, name).ok().flatten();
+            let value = site
+                .variable(host, variables::unsupported(name))
+                .ok()
+                .flatten();
             if value.is_none_or(|value| changes_cluster(name, *is_off_by_default, &value)) {
                 unused.insert(*name);
             }
@@ -106,7 +110,7 @@ pub(super) fn list_unread() -> BTreeMap<&'static str, bool> {
         line.strip_suffix(" off")
             .map_or((line, false), |name| (name, true))
     }));
-    all.retain(|name, _| !VARIABLES.split_whitespace().any(|read| read == *name));
+    all.retain(|name, _| !OF_CLUSTER.contains(name));
     all
 }
 
@@ -155,8 +159,9 @@ mod tests {
             include_str!("../../../../docs/settings.md"),
         ]
         .concat();
-        for name in VARIABLES
-            .split_whitespace()
+        for name in OF_CLUSTER
+            .iter()
+            .copied()
             .chain(UNSUPPORTED.map(|entry| entry.0))
         {
             assert!(docs.contains(&format!("`{name}")), "{name}");

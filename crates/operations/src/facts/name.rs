@@ -2,6 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::engine::variables;
 use std::path::Path;
 
 /// Defaults of kubespray and kubeadm, and usual file names: they tell no cluster from another.
@@ -15,9 +16,10 @@ const GENERIC: [&str; 5] = [
 
 pub fn guess_name(site: &ClusterSite) -> String {
     let control_plane_hosts = groups::control_plane_hosts(site);
+    // The name is only shown, so a variable that can't be read leaves the guess to the path.
     let variable = control_plane_hosts
         .first()
-        .and_then(|host| (site.variable)(host, "cluster_name"));
+        .and_then(|host| site.variable(host, variables::CLUSTER_NAME).ok()?);
     choose_name(variable, &site.cluster)
 }
 

@@ -1,6 +1,7 @@
 //! What a machine's package manager is doing, and what it can get.
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::proxy;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
@@ -86,12 +87,13 @@ pub(crate) async fn wait_until_free(
 }
 
 /// `kube_package_repository` without a last slash. Empty: the machine's own sources have Kubernetes.
-fn read_repository(site: &ClusterSite, host: &str) -> String {
-    let own = (site.variable)(host, "kube_package_repository");
-    own.as_deref()
-        .unwrap_or(REPOSITORY)
-        .trim_end_matches('/')
-        .to_owned()
+pub(crate) fn read_repository(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
+    let url = match site.variable(host, variables::KUBE_PACKAGE_REPOSITORY)? {
+        None => REPOSITORY.to_owned(),
+        Some(serde_json::Value::String(url)) => url,
+        Some(other) => return Err(variables::KUBE_PACKAGE_REPOSITORY.refuse(&other, "a URL")),
+    };
+    Ok(url.trim_end_matches('/').to_owned())
 }
 
 /// The version of containerd that a machine with apt or dnf will run. None: it can't be known before the installation.
@@ -102,11 +104,11 @@ pub(crate) async fn find_containerd(
     site: &ClusterSite,
     remote: &RemoteHost,
 ) -> Result<Option<ReleaseVersion>, StepFailure> {
-    let named = (site.value)(&remote.name, "container_runtime_packages")?.unwrap_or_default();
-    let package = match named.as_array() {
+    let named = site.variable(&remote.name, variables::CONTAINER_RUNTIME_PACKAGES)?;
+    let package = match &named {
         Some(names) => names
             .iter()
-            .filter_map(|name| name.as_str())
+            .map(String::as_str)
             .find(|name| name.starts_with("containerd")),
         None => Some("containerd"),
     };
@@ -149,7 +151,7 @@ pub(crate) async fn check_repository(
     remote: &RemoteHost,
     version: ReleaseVersion,
 ) -> Result<(), StepFailure> {
-    let repository = read_repository(site, &remote.name);
+    let repository = read_repository(site, &remote.name)?;
     if repository.is_empty() {
         return Ok(());
     }

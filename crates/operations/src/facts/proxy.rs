@@ -4,6 +4,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::{self, Variable};
 use crate::facts::node;
 use crate::facts::settings::{items, to_text};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
@@ -14,8 +15,8 @@ use std::collections::BTreeMap;
 /// Environment variables by name. The values may have a password.
 pub(crate) type ProxyEnvironment = BTreeMap<String, String>;
 
-const PROXIES: [&str; 2] = ["http_proxy", "https_proxy"];
-const EXCEPTIONS: [&str; 2] = ["no_proxy", "additional_no_proxy"];
+const PROXIES: [Variable<Json>; 2] = [variables::HTTP_PROXY, variables::HTTPS_PROXY];
+const EXCEPTIONS: [Variable<Json>; 2] = [variables::NO_PROXY, variables::ADDITIONAL_NO_PROXY];
 
 /// For a package manager. Empty without a proxy. Connects to no host.
 ///
@@ -33,8 +34,7 @@ pub(crate) fn for_packages(
 /// # Errors
 /// As [`for_packages`].
 pub(crate) fn for_runtime(site: &ClusterSite, host: &str) -> Result<ProxyEnvironment, StepFailure> {
-    let is_short = (site.variable)(host, "no_proxy_exclude_workers")
-        .is_some_and(|value| host::parse_boolean(&value) == Some(true));
+    let is_short = site.variable(host, variables::NO_PROXY_EXCLUDE_WORKERS)? == Some(true);
     read_environment(site, host, !is_short)
 }
 
@@ -58,7 +58,7 @@ fn read_environment(
     host: &str,
     with_workers: bool,
 ) -> Result<ProxyEnvironment, StepFailure> {
-    let value = |name: &str| Ok((site.value)(host, name)?.unwrap_or_default());
+    let value = |variable| Ok(site.variable(host, variable)?.unwrap_or_default());
     let inside = || {
         let spec = ClusterSpec::read(site)?;
         let hosts = if with_workers {
@@ -97,7 +97,7 @@ fn is_plain(text: &str) -> bool {
 
 fn build_environment(
     host: &str,
-    value: impl Fn(&str) -> Result<Json, StepFailure>,
+    value: impl Fn(Variable<Json>) -> Result<Json, StepFailure>,
     inside: impl FnOnce() -> Result<Vec<String>, StepFailure>,
 ) -> Result<ProxyEnvironment, StepFailure> {
     let mut environment = ProxyEnvironment::new();
@@ -112,7 +112,7 @@ fn build_environment(
                         .iter()
                         .any(|scheme| url.starts_with(scheme)) =>
             {
-                environment.insert(name.to_owned(), url);
+                environment.insert(name.to_string(), url);
             }
             // The value isn't shown: it may have a password.
             _ => {
@@ -143,7 +143,7 @@ fn build_environment(
     lists.extend(inside()?);
     let direct = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
     let direct = IndexSet::<&str>::from_iter(direct.filter(|one| !one.is_empty()));
-    environment.insert(EXCEPTIONS[0].to_owned(), Vec::from_iter(direct).join(","));
+    environment.insert(EXCEPTIONS[0].to_string(), Vec::from_iter(direct).join(","));
     // apt and curl read small letters. Go prefers capitals.
     let capitals = environment
         .iter()
@@ -159,7 +159,7 @@ mod tests {
 
     fn build(variables: &Json) -> Result<ProxyEnvironment, StepFailure> {
         let inside = || Ok(list_inside(&ClusterSpec::from_variables(variables)?));
-        build_environment("w1", |name| Ok(variables[name].clone()), inside)
+        build_environment("w1", |name| Ok(variables[name.name()].clone()), inside)
     }
 
     #[test]

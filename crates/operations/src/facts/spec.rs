@@ -5,10 +5,13 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::engine::variables::{self, Variable, VariableType};
 use crate::facts::urls;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::PORT;
 use serde_json::{Value as Json, json};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// How nodes reach the API servers.
@@ -59,6 +62,8 @@ pub struct ClusterSpec {
     pub proxy_overrides: Json,
     /// `kube_encrypt_secret_data`. None: a new cluster encrypts its Secrets, and another stays as it is.
     pub encrypts_secrets: Option<bool>,
+    /// The names of the variables that the inventory sets, of those that are strings with a default.
+    declared: BTreeSet<&'static str>,
 }
 
 impl ClusterSpec {
@@ -72,11 +77,12 @@ impl ClusterSpec {
             ))
             .hint(format!("list the control-plane hosts in '{group}' and in 'etcd', and the worker hosts in 'kube_node'")));
         }
-        let value = |host: &str, name: &str| (site.value)(host, name);
+        let value = |host: &str, variable| site.variable(host, variable);
         let variables = ClusterVariables {
             hosts: &control_plane_hosts,
             value: &value,
             resolve_path: &|file| site.resolve_path(&control_plane_hosts[0], file),
+            declared: RefCell::default(),
         };
         variables.read_spec(groups::workers(site))
     }
@@ -87,6 +93,11 @@ impl ClusterSpec {
                 "set it for all hosts, for example in group_vars/all.yml: kube_version: 1.35.1",
             )
         })
+    }
+
+    /// Returns whether the inventory sets the variable, so that its value here is no default.
+    pub(crate) fn is_declared(&self, variable: Variable<String>) -> bool {
+        self.declared.contains(variable.name())
     }
 
     /// Control-plane hosts, then the other nodes; each once.
@@ -109,19 +120,14 @@ impl ClusterSpec {
     }
 }
 
-type ReadVariable<'a> = dyn Fn(&str, &str) -> Result<Option<Json>, StepFailure> + 'a;
+type ReadVariable<'a> = dyn Fn(&str, Variable<Json>) -> Result<Option<Json>, StepFailure> + 'a;
 
 /// Variables on which all control-plane hosts agree.
 struct ClusterVariables<'a> {
     hosts: &'a [String],
     value: &'a ReadVariable<'a>,
     resolve_path: &'a dyn Fn(&str) -> PathBuf,
-}
-
-fn wrong_value(name: &str, found: &Json, expected: &str) -> StepFailure {
-    StepFailure::new(format!(
-        "`{name}` in the inventory is {found}, but must be {expected}"
-    ))
+    declared: RefCell<BTreeSet<&'static str>>,
 }
 
 /// Three numbers and nothing else: the text becomes part of package names and URLs.
@@ -133,39 +139,44 @@ fn parse_version(found: &Json) -> Option<ReleaseVersion> {
 
 impl ClusterVariables<'_> {
     fn read_spec(&self, workers: Vec<String>) -> Result<ClusterSpec, StepFailure> {
-        let version = self.value("kube_version")?.map(|found| {
-            parse_version(&found)
-                .ok_or_else(|| wrong_value("kube_version", &found, "a full version such as 1.35.1"))
+        let version = self.value(variables::KUBE_VERSION)?.map(|found| {
+            parse_version(&found).ok_or_else(|| {
+                variables::KUBE_VERSION.refuse(&found, "a full version such as 1.35.1")
+            })
         });
-        let network = match self.value("kube_network_manifest")? {
+        let network = match self.value(variables::KUBE_NETWORK_MANIFEST)? {
+            None => Vec::new(),
             Some(Json::String(file)) => vec![file],
-            _ => self.list("kube_network_manifest")?,
+            Some(found) => Vec::from_json(&found).ok_or_else(|| {
+                variables::KUBE_NETWORK_MANIFEST.refuse(&found, "a list of strings")
+            })?,
         };
-        let addons = self.list("kube_addon_manifests")?;
+        let addons = self.list(variables::KUBE_ADDON_MANIFESTS)?;
         Ok(ClusterSpec {
             version: version.transpose()?,
-            name: self.text_or("cluster_name", "kubernetes")?,
-            dns_domain: self.text_or("dns_domain", "cluster.local")?,
-            pod_subnet: self.text_or("kube_pods_subnet", "10.244.0.0/16")?,
-            service_subnet: self.text_or("kube_service_addresses", "10.96.0.0/12")?,
-            image_repository: self.text_or("kube_image_repo", "registry.k8s.io")?,
+            name: self.text_or(variables::CLUSTER_NAME, "kubernetes")?,
+            dns_domain: self.text_or(variables::DNS_DOMAIN, "cluster.local")?,
+            pod_subnet: self.text_or(variables::KUBE_PODS_SUBNET, "10.244.0.0/16")?,
+            service_subnet: self.text_or(variables::KUBE_SERVICE_ADDRESSES, "10.96.0.0/12")?,
+            image_repository: self.text_or(variables::KUBE_IMAGE_REPO, "registry.k8s.io")?,
             endpoint: self.read_endpoint()?,
-            extra_names: self.list("supplementary_addresses_in_ssl_keys")?,
+            extra_names: self.list(variables::SUPPLEMENTARY_ADDRESSES_IN_SSL_KEYS)?,
             control_plane_hosts: self.hosts.to_vec(),
             workers,
             network_manifests: self.resolve_paths(&network),
             addon_manifests: self.resolve_paths(&addons),
-            cgroup_driver: self.text_or("kubelet_cgroup_driver", "systemd")?,
+            cgroup_driver: self.text_or(variables::KUBELET_CGROUP_DRIVER, "systemd")?,
             cluster_overrides: self.read_cluster_overrides()?,
-            kubelet_overrides: self.mapping("kubelet_configuration")?,
-            proxy_overrides: self.mapping("kube_proxy_configuration")?,
-            encrypts_secrets: self.switch("kube_encrypt_secret_data")?,
+            kubelet_overrides: self.mapping(variables::KUBELET_CONFIGURATION)?,
+            proxy_overrides: self.mapping(variables::KUBE_PROXY_CONFIGURATION)?,
+            encrypts_secrets: self.value(variables::KUBE_ENCRYPT_SECRET_DATA)?,
+            declared: self.declared.take(),
         })
     }
 
     /// kubeadm takes only strings as the values of flags, and people write `value: 30`.
     fn read_cluster_overrides(&self) -> Result<Json, StepFailure> {
-        const NAME: &str = "kubeadm_cluster_configuration";
+        const NAME: Variable<Json> = variables::KUBEADM_CLUSTER_CONFIGURATION;
         let mut overrides = self.mapping(NAME)?;
         for section in ["apiServer", "controllerManager", "scheduler", "etcd/local"] {
             let Some(flags) = overrides.pointer_mut(&format!("/{section}/extraArgs")) else {
@@ -173,11 +184,9 @@ impl ClusterVariables<'_> {
             };
             if !flags.is_array() && !flags.is_null() {
                 let name = format!("{NAME}.{}.extraArgs", section.replace('/', "."));
-                return Err(wrong_value(
-                    &name,
-                    flags,
-                    "a list such as [{name: v, value: '2'}]",
-                ));
+                return Err(StepFailure::new(format!(
+                    "`{name}` in the inventory is {flags}, but must be a list such as [{{name: v, value: '2'}}]"
+                )));
             }
             let flags = flags.as_array_mut().into_iter().flatten();
             for value in flags.filter_map(|flag| flag.get_mut("value")) {
@@ -189,26 +198,16 @@ impl ClusterVariables<'_> {
         Ok(overrides)
     }
 
-    fn switch(&self, name: &str) -> Result<Option<bool>, StepFailure> {
-        let Some(found) = self.value(name)? else {
-            return Ok(None);
-        };
-        // An INI inventory and -e have only strings.
-        host::parse_boolean(found.to_string().trim_matches('"'))
-            .map(Some)
-            .ok_or_else(|| wrong_value(name, &found, "true or false"))
-    }
-
     fn read_endpoint(&self) -> Result<ApiEndpoint, StepFailure> {
-        const BALANCER: &str = "loadbalancer_apiserver";
+        const BALANCER: Variable<Json> = variables::LOADBALANCER_APISERVER;
         let balancer = self.mapping(BALANCER)?;
-        let wrong = || wrong_value(BALANCER, &balancer, "like {address: 10.0.0.10, port: 6443}");
+        let wrong = || BALANCER.refuse(&balancer, "like {address: 10.0.0.10, port: 6443}");
         let port = match &balancer["port"] {
             Json::Null => PORT,
             port => (port.to_string().trim_matches('"').parse()).map_err(|_| wrong())?,
         };
         let address = balancer["address"].as_str().map(str::to_owned);
-        let name = self.text("apiserver_loadbalancer_domain_name")?;
+        let name = self.value(variables::APISERVER_LOADBALANCER_DOMAIN_NAME)?;
         match name.or_else(|| address.clone()) {
             Some(host) => Ok(ApiEndpoint::External {
                 address: address.filter(|address| *address != host),
@@ -219,16 +218,16 @@ impl ClusterVariables<'_> {
             None => Ok(ApiEndpoint::LocalBalancer {
                 image: format!(
                     "{}:{}",
-                    self.text_or("nginx_image_repo", "docker.io/library/nginx")?,
-                    self.text_or("nginx_image_tag", "1.28.0-alpine")?
+                    self.text_or(variables::NGINX_IMAGE_REPO, "docker.io/library/nginx")?,
+                    self.text_or(variables::NGINX_IMAGE_TAG, "1.28.0-alpine")?
                 ),
             }),
         }
     }
 
-    fn value(&self, name: &str) -> Result<Option<Json>, StepFailure> {
+    fn value<T: VariableType>(&self, name: Variable<T>) -> Result<Option<T>, StepFailure> {
         let read = |host: &str| {
-            let found = (self.value)(host, name)?;
+            let found = (self.value)(host, name.as_json())?;
             Ok::<_, StepFailure>(found.filter(|found| !found.is_null() && *found != ""))
         };
         let common = read(&self.hosts[0])?;
@@ -241,32 +240,25 @@ impl ClusterVariables<'_> {
                 .hint("set it once for all hosts, for example in group_vars/all.yml"));
             }
         }
-        Ok(common)
+        name.parse(common)
     }
 
-    fn text(&self, name: &str) -> Result<Option<String>, StepFailure> {
-        match self.value(name)? {
-            None => Ok(None),
-            Some(Json::String(text)) => Ok(Some(text)),
-            Some(Json::Number(number)) => Ok(Some(number.to_string())),
-            Some(other) => Err(wrong_value(name, &other, "a string")),
-        }
+    fn text_or(&self, variable: Variable<String>, default: &str) -> Result<String, StepFailure> {
+        let Some(text) = self.value(variable)? else {
+            return Ok(default.to_owned());
+        };
+        self.declared.borrow_mut().insert(variable.name());
+        Ok(text)
     }
 
-    fn text_or(&self, name: &str, default: &str) -> Result<String, StepFailure> {
-        Ok(self.text(name)?.unwrap_or_else(|| default.to_owned()))
+    fn list(&self, variable: Variable<Vec<String>>) -> Result<Vec<String>, StepFailure> {
+        Ok(self.value(variable)?.unwrap_or_default())
     }
 
-    fn list(&self, name: &str) -> Result<Vec<String>, StepFailure> {
-        let found = self.value(name)?.unwrap_or_else(|| json!([]));
-        serde_json::from_value(found.clone())
-            .map_err(|_| wrong_value(name, &found, "a list of strings"))
-    }
-
-    fn mapping(&self, name: &str) -> Result<Json, StepFailure> {
-        match self.value(name)?.unwrap_or_else(|| json!({})) {
+    fn mapping(&self, variable: Variable<Json>) -> Result<Json, StepFailure> {
+        match self.value(variable)?.unwrap_or_else(|| json!({})) {
             found if found.is_object() => Ok(found),
-            other => Err(wrong_value(name, &other, "a mapping")),
+            other => Err(variable.refuse(&other, "a mapping")),
         }
     }
 
@@ -279,14 +271,18 @@ impl ClusterVariables<'_> {
 impl ClusterSpec {
     /// Of the control-plane hosts cp1 and cp2 and the worker w1. `cp2.NAME` is a variable of that host alone.
     pub(crate) fn from_variables(all: &Json) -> Result<Self, StepFailure> {
-        let value = |host: &str, name: &str| {
-            Ok(all.get(format!("{host}.{name}")).or(all.get(name)).cloned())
+        let value = |host: &str, name: Variable<Json>| {
+            Ok(all
+                .get(format!("{host}.{name}"))
+                .or(all.get(name.name()))
+                .cloned())
         };
         let variables = ClusterVariables {
             hosts: &["cp1".to_owned(), "cp2".to_owned()],
             value: &value,
             // Our own path.
             resolve_path: &|file| PathBuf::from("/site").join(file),
+            declared: RefCell::default(),
         };
         variables.read_spec(vec!["cp2".to_owned(), "w1".to_owned()])
     }
@@ -295,6 +291,7 @@ impl ClusterSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::host_variables::HostVariables;
     use crate::test_cluster::TestCluster;
     use std::path::Path;
     use std::sync::Arc;
@@ -303,10 +300,11 @@ mod tests {
     fn manifests_are_found_beside_the_inventory_and_in_the_home() {
         let mut site = TestCluster::new().cx.site.clone();
         site.request.environment = Arc::new([("HOME".into(), "/home/ops".into())].into());
-        site.variable = Arc::new(|_, name| (name == "inventory_dir").then(|| "/site".into()));
-        site.value = Arc::new(|_, name| {
-            Ok((name == "kube_addon_manifests").then(|| json!(["a", "~/b", "/c"])))
-        });
+        site.variables = HostVariables::new(Arc::new(|_, name| {
+            let all =
+                json!({ "inventory_dir": "/site", "kube_addon_manifests": ["a", "~/b", "/c"] });
+            Ok(all.get(name).cloned())
+        }));
         let spec = ClusterSpec::read(&site).expect("a spec");
         assert_eq!(
             spec.addon_manifests,

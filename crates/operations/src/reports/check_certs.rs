@@ -68,7 +68,7 @@ pub async fn check(
     let settings = etcd_settings::settings(host_access.as_ref())
         .await
         .map_err(failed)?;
-    let addresses = etcd_member_certs::addresses(site, node);
+    let addresses = site.addresses(node).for_etcd();
     // Without settings, a node of the group is set up as kubespray does it.
     let settings = settings.or_else(|| is_member(site, node).then(|| kubespray(node)));
     let mut certificates = Vec::new();

@@ -1,6 +1,7 @@
 //! The host key of a machine that is new at its address. It is stored once an option, the inventory or the operator confirms it.
 
 use crate::engine::cluster_site::LinkFailure;
+use crate::engine::variables::KOPSRUN_HOST_KEY;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_connection::{HostKeyVerdict, LinkError};
@@ -9,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 
 /// Of the inventory: the fingerprint that the new machine must have.
-const VARIABLE: &str = "kopsrun_host_key";
 const COMPARE: &str =
     "compare it on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub";
 
@@ -103,7 +103,10 @@ pub(crate) async fn enter(
     host: &str,
     consent: &KeyConsent,
 ) -> Result<(Result<RemoteHost, LinkFailure>, Option<UnconfirmedKey>), StepFailure> {
-    let listed = (cx.site.variable)(host, VARIABLE).map(KeyConsent::Fingerprint);
+    let listed = cx
+        .site
+        .variable(host, KOPSRUN_HOST_KEY)?
+        .map(KeyConsent::Fingerprint);
     let consent = match (consent, &listed) {
         (KeyConsent::None, Some(listed)) => listed,
         _ => consent,
@@ -166,7 +169,7 @@ async fn confirm(
         presented: format!("{} {}", scanned.fingerprint, scanned.algorithm),
         known,
     };
-    let by = if (cx.site.variable)(host, VARIABLE).as_ref() == Some(&scanned.fingerprint) {
+    let by = if cx.site.variable(host, KOPSRUN_HOST_KEY)?.as_ref() == Some(&scanned.fingerprint) {
         "the inventory (kopsrun_host_key)"
     } else if let KeyConsent::Fingerprint(_) = consent {
         "--host-key"

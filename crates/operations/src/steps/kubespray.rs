@@ -1,6 +1,7 @@
 //! The operator's checkout of kubespray (`kubespray_dir`), unmodified, run by our engine.
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure, tagged_playbook};
 use indexmap::IndexMap;
 use kopsrun_language::value::Value;
@@ -19,7 +20,10 @@ pub(crate) struct KubesprayCheckout(PathBuf);
 impl KubesprayCheckout {
     /// The checkout that the inventory names for this host.
     pub(crate) fn for_host(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        let dir = PathBuf::from((site.variable)(host, "kubespray_dir").unwrap_or_default());
+        let dir = PathBuf::from(
+            site.variable(host, variables::KUBESPRAY_DIR)?
+                .unwrap_or_default(),
+        );
         if dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
             Ok(Self(dir))
         } else {
@@ -68,7 +72,7 @@ pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSi
     let mut inventory = (*site.request.inventory).clone();
     // Without this variable, a member is named after its place in the group.
     for (place, member) in (1..).zip(inventory.group_hosts("etcd").unwrap_or_default()) {
-        if (site.variable)(&member, "etcd_member_name").is_none() {
+        if site.addresses(&member).etcd_member_name.is_none() {
             let name = tagged_playbook::vars([("etcd_member_name", format!("etcd{place}").into())]);
             inventory
                 .add_host(&member, name)

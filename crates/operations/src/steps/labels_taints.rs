@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::facts::node::parse_labels;
 use crate::steps::maintenance_cordon;
 use crate::steps::taints::retaint;
@@ -108,8 +109,9 @@ impl NodeMarks {
         site: &ClusterSite,
         host: &str,
     ) -> Result<Self, StepFailure> {
-        let variable = |name| (site.value)(host, name);
-        if let Some(serde_json::Value::Object(labels)) = variable("node_labels")? {
+        if let Some(serde_json::Value::Object(labels)) =
+            site.variable(host, variables::NODE_LABELS)?
+        {
             for (key, value) in labels {
                 let value = value
                     .as_str()
@@ -117,7 +119,7 @@ impl NodeMarks {
                 self.labels.insert(key, value);
             }
         }
-        if let Some(serde_json::Value::Array(more)) = variable("node_taints")? {
+        if let Some(serde_json::Value::Array(more)) = site.variable(host, variables::NODE_TAINTS)? {
             let more = more
                 .iter()
                 .filter_map(|taint| taint.as_str().map(str::to_owned));

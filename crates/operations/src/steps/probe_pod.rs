@@ -4,6 +4,7 @@
 //! the pod's network.
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::KOPSRUN_PROBE_IMAGE;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::node;
 use crate::steps::{maintenance_cordon, readiness};
@@ -17,8 +18,6 @@ use kopsrun_journal::{MessageLevel, RunEvent};
 use serde_json::json;
 use std::time::Duration;
 
-/// Variable of the inventory: another image, or `none`.
-const IMAGE: &str = "kopsrun_probe_image";
 /// Prints the image of the container runtime that runs.
 const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's/^[^#].*--pod-infra-container-image[= ]\([^ ]*\).*/sandbox = "\1"/p' | tail -n 1
 ! systemctl -q is-active crio || crio config; "/proc/$(systemctl show -p MainPID --value containerd)/exe" config dump || containerd config dump; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
@@ -93,7 +92,7 @@ impl PodProbe<'_> {
         limit: Duration,
         worked_before: Option<bool>,
     ) -> Result<(), StepFailure> {
-        if self.is_off(target.host) {
+        if self.is_off(target.host)? {
             return Ok(());
         }
         let (level, text) = match self.probe(target, DOUBT.min(limit)).await {
@@ -132,8 +131,8 @@ impl PodProbe<'_> {
         Ok(())
     }
 
-    fn is_off(&self, host: &str) -> bool {
-        (self.site.variable)(host, IMAGE).as_deref() == Some("none")
+    fn is_off(&self, host: &str) -> Result<bool, StepFailure> {
+        Ok(self.site.variable(host, KOPSRUN_PROBE_IMAGE)?.as_deref() == Some("none"))
     }
 
     /// On one of two nodes that are in service.
@@ -148,7 +147,7 @@ impl PodProbe<'_> {
             .collect();
         for (host, node) in serving {
             let target = ProbeTarget::without_scheduler(&host, node);
-            if !self.is_off(&host) && self.probe(target, DOUBT).await.is_ok() {
+            if self.is_off(&host) == Ok(false) && self.probe(target, DOUBT).await.is_ok() {
                 return true;
             }
         }
@@ -159,7 +158,7 @@ impl PodProbe<'_> {
         let (host, name) = (target.host, node::name(target.node));
         let remote = self.site.host(host).await?;
         let mark = Timestamp::now().as_nanosecond().to_string();
-        let image = match (self.site.variable)(host, IMAGE) {
+        let image = match self.site.variable(host, KOPSRUN_PROBE_IMAGE)? {
             Some(image) => image,
             None => read_sandbox_image(&remote).await?,
         };

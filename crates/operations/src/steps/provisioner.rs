@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::steps::kubespray::KubesprayCheckout;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +24,9 @@ impl NodeProvisioner {
         host: &str,
         choices: &str,
     ) -> Result<Option<Self>, StepFailure> {
-        let setting = (site.variable)(host, "provisioner").unwrap_or_default();
+        let setting = site
+            .variable(host, variables::PROVISIONER)?
+            .unwrap_or_default();
         Ok(Some(match setting.as_str() {
             "" => return Ok(None),
             "binaries" => Self::Binaries,

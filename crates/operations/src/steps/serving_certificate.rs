@@ -17,10 +17,8 @@ pub(crate) async fn approve(
     (name, address): (&str, &str),
 ) -> Result<(), StepFailure> {
     let host = &remote.name;
-    let known = ["ip", "ip6", "access_ip", "access_ip6", "ansible_host"]
-        .iter()
-        .filter_map(|name| (cx.site.variable)(host, name));
-    let known: Vec<String> = known.chain([host.clone(), name.to_owned()]).collect();
+    let addresses = cx.site.addresses(host);
+    let known: Vec<String> = addresses.all().chain([name]).map(str::to_owned).collect();
     let look = async || {
         // A refusal ends nothing: the request may be that of an earlier machine, and this kubelet's may follow.
         let approved = kube.approve_serving_certificate(name, &known);

@@ -5,7 +5,6 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
-use crate::facts::certs::etcd_member_certs;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::{control_plane, urls};
@@ -107,7 +106,7 @@ fn is_outdated(
     machine: &MachineModel,
     members: &BTreeSet<String>,
 ) -> bool {
-    let own = etcd_member_certs::addresses(site, host);
+    let own = site.addresses(host).for_etcd();
     misses_members(&control_plane::etcd_servers_of(machine), members, &own)
 }
 

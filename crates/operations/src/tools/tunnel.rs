@@ -61,16 +61,9 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
         }
         TunnelTarget::Address(host, port) => {
             // A host of the inventory is meant by its address.
-            let known = site.inventory.has_host(host);
-            let address = ["ip", "ansible_host"].iter();
-            let address = address
-                .filter(|_| known)
-                .find_map(|v| (site.variable)(host, v));
-            FailoverDialer::new(
-                control_plane_hosts(site).await?,
-                address.as_deref().unwrap_or(host),
-                *port,
-            )
+            let addresses = site.addresses(host);
+            let address = addresses.private().unwrap_or(addresses.for_ssh());
+            FailoverDialer::new(control_plane_hosts(site).await?, address, *port)
         }
     };
     let tried = dialer.dial().await;
@@ -90,9 +83,7 @@ async fn control_plane_hosts(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAcces
 /// The address of an API server that lives, as this machine reaches its host.
 pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
     let host = open(site, &TunnelTarget::Api).await?.host();
-    let names = ["ansible_host", "access_ip", "ip"].iter();
-    let address = names.copied().find_map(|name| (site.variable)(&host, name));
-    let address = address.unwrap_or(host);
+    let address = site.addresses(&host).for_controller().to_owned();
     Ok(if address.contains(':') {
         format!("https://[{address}]:{PORT}")
     } else {

@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::LOADBALANCER_APISERVER_LOCALHOST;
 use crate::facts::settings::{self, CLUSTER_CONFIGURATION};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::{host_and_port, is_loopback};
@@ -10,8 +11,6 @@ use std::collections::BTreeSet;
 
 /// On kubeadm's ConfigMap until a change of the endpoint is complete. It lists the endpoints that nodes may have meanwhile.
 pub(crate) const ENDPOINTS_IN_USE: &str = "kopsrun.io/endpoints-in-use";
-/// kubespray's variable. An inventory that merely has no balancer says nothing about a cluster that another tool has made.
-const LOCAL: &str = "loadbalancer_apiserver_localhost";
 
 /// A host and a port.
 pub(crate) type ServerAddress = (String, u16);
@@ -58,10 +57,14 @@ pub(crate) async fn compare_endpoint(
         ApiEndpoint::External { .. } => now == parse_endpoint(&wanted),
         ApiEndpoint::LocalBalancer { .. } => {
             let is_local = now.as_ref().is_some_and(|(host, _)| is_loopback(host));
-            let switch = (site.variable)(&spec.control_plane_hosts[0], LOCAL);
-            if !is_local && switch.and_then(|text| host::parse_boolean(&text)) != Some(true) {
+            // An inventory that merely has no balancer says nothing about a cluster that another tool has made.
+            let switch = site.variable(
+                &spec.control_plane_hosts[0],
+                LOADBALANCER_APISERVER_LOCALHOST,
+            )?;
+            if !is_local && switch != Some(true) {
                 let hint = format!(
-                    "set `loadbalancer_apiserver` to the old or the new endpoint, or `{LOCAL}: true`"
+                    "set `loadbalancer_apiserver` to the old or the new endpoint, or `{LOADBALANCER_APISERVER_LOCALHOST}: true`"
                 );
                 let why = StepFailure::new("a change of the API endpoint is unfinished, and the inventory names no endpoint").hint(hint);
                 return in_use.map_or(Ok(None), |_| Err(why));

@@ -55,12 +55,10 @@ pub(crate) struct NodeRoute {
 
 /// All that the inventory calls a host.
 pub(crate) fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
-    let addresses = KINDS.iter().filter_map(|kind| (site.variable)(host, kind));
+    let addresses = site.addresses(host);
     // SSH may go through a forwarded port.
-    addresses
-        .chain([host.to_owned()])
-        .filter(|name| !is_loopback(name))
-        .collect()
+    let names = addresses.all().filter(|name| !is_loopback(name));
+    names.map(str::to_owned).collect()
 }
 
 /// kubespray's balancers listen at the port of the API servers, whichever that is.
@@ -312,6 +310,3 @@ pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>
     let url = node::kubeconfig::value(&text, "server");
     Ok(url.filter(|url| host_and_port(url).is_some_and(|(host, _)| !is_loopback(&host))))
 }
-
-/// Variables of the inventory by which balancers may know a host, as kubespray chooses them.
-pub(crate) const KINDS: [&str; 5] = ["access_ip", "ip", "access_ip6", "ip6", "ansible_host"];

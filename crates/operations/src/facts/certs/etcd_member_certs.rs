@@ -17,8 +17,6 @@ use std::net::IpAddr;
 
 /// A member that is replaced should live longer than this with its certificates.
 pub(crate) const LEAST: SignedDuration = SignedDuration::from_hours(24);
-/// Variables of the inventory that name addresses of a member.
-const ADDRESSES: &[&str] = &["etcd_access_address", "etcd_address", "access_ip", "ip"];
 
 /// Clients and peers each have their own certificate, key and CAs.
 const KINDS: [&str; 2] = ["", "PEER_"];
@@ -109,20 +107,6 @@ impl CertificateFiles {
             authority: above.pop().or_else(|| CertificateInfo::read(bundle)),
             intermediates: above,
         }
-    }
-}
-
-/// Addresses of a node as the inventory has them. Behind a bastion or a load balancer, that of SSH is another's.
-pub(crate) fn addresses(site: &ClusterSite, node: &str) -> BTreeSet<String> {
-    let values_of = |names: &[&str]| -> BTreeSet<String> {
-        let texts = names.iter().filter_map(|name| (site.variable)(node, name));
-        texts
-            .filter(|text| text.parse::<IpAddr>().is_ok())
-            .collect()
-    };
-    match values_of(ADDRESSES) {
-        none if none.is_empty() => values_of(&["ansible_host"]),
-        addresses => addresses,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::{self, KUBELET_CONFIGURATION, Variable};
 use crate::facts::spec::ClusterSpec;
 use kopsrun_backup::clean_path;
 use kopsrun_cluster::machine::ComponentKind;
@@ -13,10 +14,9 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-pub(crate) const FILES: &str = "kube_control_plane_files";
-pub(crate) const PATCHES: &str = "kubeadm_patches";
-pub(crate) const ENCRYPT: &str = "kube_encrypt_secret_data";
-const KUBELET: &str = "kubelet_configuration";
+pub(crate) const FILES: &str = variables::KUBE_CONTROL_PLANE_FILES.name();
+pub(crate) const PATCHES: &str = variables::KUBEADM_PATCHES.name();
+pub(crate) const ENCRYPT: &str = variables::KUBE_ENCRYPT_SECRET_DATA.name();
 /// kubeadm's name for the kubelet as the target of a patch.
 const KUBELET_TARGET: &str = "kubeletconfiguration";
 /// Beginnings of the names that kubeadm has in its directory of certificates.
@@ -82,8 +82,12 @@ pub(crate) fn select_patches(all: &PatchFiles, kind: ComponentKind) -> PatchFile
     own
 }
 
-fn read_list(site: &ClusterSite, host: &str, name: &str) -> Result<Vec<Json>, StepFailure> {
-    match (site.value)(host, name)?.unwrap_or_default() {
+fn read_list(
+    site: &ClusterSite,
+    host: &str,
+    name: Variable<Json>,
+) -> Result<Vec<Json>, StepFailure> {
+    match site.variable(host, name)?.unwrap_or_default() {
         Json::Null => Ok(Vec::new()),
         Json::Array(list) => Ok(list),
         _ => Err(StepFailure::new(format!("{host}: `{name}` must be a list"))),
@@ -144,7 +148,7 @@ fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
         lists.filter(|(name, value)| name.starts_with("eviction") && value.is_object())
     {
         check_keys(signals, &EVICTION_SIGNALS).map_err(|why| StepFailure {
-            message: format!("`{KUBELET}`: {name}: {why}"),
+            message: format!("`{KUBELET_CONFIGURATION}`: {name}: {why}"),
             ..why
         })?;
     }
@@ -204,7 +208,9 @@ impl DeclaredNodeFiles {
             }
         };
         let mut found = Self::default();
-        let kubelet = (site.value)(host, KUBELET)?.unwrap_or_default();
+        let kubelet = site
+            .variable(host, KUBELET_CONFIGURATION)?
+            .unwrap_or_default();
         check_eviction_signals(&kubelet)?;
         match kubelet {
             own if own.is_null() || own == json!({}) || own == spec.kubelet_overrides => {}
@@ -214,11 +220,14 @@ impl DeclaredNodeFiles {
             }
             _ => {
                 return Err(StepFailure::new(format!(
-                    "{host}: `{KUBELET}` must be a mapping"
+                    "{host}: `{KUBELET_CONFIGURATION}` must be a mapping"
                 )));
             }
         }
-        for (index, entry) in read_list(site, host, PATCHES)?.iter().enumerate() {
+        for (index, entry) in read_list(site, host, variables::KUBEADM_PATCHES)?
+            .iter()
+            .enumerate()
+        {
             let (path, text) = parse_patch(index, entry).map_err(locate(PATCHES, index))?;
             found.patches.insert(path, text);
         }
@@ -226,7 +235,10 @@ impl DeclaredNodeFiles {
             found.patches = select_patches(&found.patches, ComponentKind::Kubelet);
             return Ok(found);
         }
-        for (index, entry) in read_list(site, host, FILES)?.iter().enumerate() {
+        for (index, entry) in read_list(site, host, variables::KUBE_CONTROL_PLANE_FILES)?
+            .iter()
+            .enumerate()
+        {
             let mut file = parse_file(entry, |src| site.resolve_path(host, src));
             if let Ok(new) = &file
                 && found.files.iter().any(|other| other.path == new.path)

@@ -3,7 +3,7 @@
 //! The merge is that of `kubectl apply`: a setting is removed only if an earlier `apply` has found it in the inventory.
 
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::facts::settings::{self, NAMED_LISTS, items, merge_over};
 use crate::facts::spec::ClusterSpec;
 use kopsrun_cluster::kube::KubeClient;
@@ -133,25 +133,35 @@ impl SettingDocuments {
 
     /// The three mappings, with the settings that have a variable of their own. Defaults of those say nothing about a cluster that
     /// another tool has made, so only variables that are set count.
-    pub(crate) fn from_inventory(site: &ClusterSite, spec: &ClusterSpec, live: &Self) -> Self {
-        let first = &spec.control_plane_hosts[0];
-        let is_set = |name| (site.variable)(first, name).is_some_and(|text| !text.is_empty());
+    pub(crate) fn from_inventory(spec: &ClusterSpec, live: &Self) -> Self {
         let mut cluster = json!({});
         for (variable, declared, path) in [
-            ("cluster_name", &spec.name, "clusterName"),
-            ("dns_domain", &spec.dns_domain, "networking.dnsDomain"),
-            ("kube_pods_subnet", &spec.pod_subnet, "networking.podSubnet"),
+            (variables::CLUSTER_NAME, &spec.name, "clusterName"),
             (
-                "kube_service_addresses",
+                variables::DNS_DOMAIN,
+                &spec.dns_domain,
+                "networking.dnsDomain",
+            ),
+            (
+                variables::KUBE_PODS_SUBNET,
+                &spec.pod_subnet,
+                "networking.podSubnet",
+            ),
+            (
+                variables::KUBE_SERVICE_ADDRESSES,
                 &spec.service_subnet,
                 "networking.serviceSubnet",
             ),
-            ("kube_image_repo", &spec.image_repository, "imageRepository"),
+            (
+                variables::KUBE_IMAGE_REPO,
+                &spec.image_repository,
+                "imageRepository",
+            ),
         ] {
             let now = path.split('.').fold(&live.cluster, |at, key| &at[key]);
             // A dual-stack cluster has two ranges, for which kubespray has two variables.
             let mut ranges = now.as_str().unwrap_or_default().split(',');
-            if is_set(variable) && !ranges.any(|range| range == declared) {
+            if spec.is_declared(variable) && !ranges.any(|range| range == declared) {
                 *path.split('.').fold(&mut cluster, |at, key| &mut at[key]) = json!(declared);
             }
         }
@@ -164,7 +174,7 @@ impl SettingDocuments {
             merge_over(&mut cluster, &json!({ "apiServer": { "certSANs": names } }));
         }
         let mut kubelet = json!({});
-        if is_set("kubelet_cgroup_driver") {
+        if spec.is_declared(variables::KUBELET_CGROUP_DRIVER) {
             kubelet["cgroupDriver"] = json!(spec.cgroup_driver);
         }
         merge_over(&mut kubelet, &spec.kubelet_overrides);

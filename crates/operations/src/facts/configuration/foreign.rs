@@ -5,6 +5,7 @@ use super::node::find_missing_names;
 use super::running_kubelet;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::facts::machine::read_machine;
 use crate::facts::settings::{self, items, to_text};
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
@@ -62,14 +63,16 @@ fn read_kubelet_variables(
 ) -> Result<Json, StepFailure> {
     let mut kubelet = shared.clone();
     for (variable, key) in [
-        ("dns_domain", "clusterDomain"),
-        ("kubelet_cgroup_driver", "cgroupDriver"),
+        (variables::DNS_DOMAIN, "clusterDomain"),
+        (variables::KUBELET_CGROUP_DRIVER, "cgroupDriver"),
     ] {
-        if let Some(value) = (site.variable)(host, variable).filter(|text| !text.is_empty()) {
+        if let Some(value) = site.variable(host, variable)? {
             kubelet[key] = json!(value);
         }
     }
-    let own = (site.value)(host, "kubelet_configuration")?.filter(Json::is_object);
+    let own = site
+        .variable(host, variables::KUBELET_CONFIGURATION)?
+        .filter(Json::is_object);
     settings::merge_over(&mut kubelet, &own.unwrap_or_else(|| json!({})));
     Ok(kubelet)
 }

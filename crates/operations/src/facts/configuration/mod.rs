@@ -18,6 +18,7 @@ pub(crate) mod update;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
+use crate::engine::variables;
 use crate::facts::encryption;
 use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::facts::settings::{self, SettingDifference, items, to_text};
@@ -115,16 +116,16 @@ pub(crate) fn find_foreign_owner(
     site: &ClusterSite,
     spec: &ClusterSpec,
     cluster: &Json,
-) -> Option<&'static str> {
-    let provisioner = (site.variable)(&spec.control_plane_hosts[0], "provisioner");
+) -> Result<Option<&'static str>, StepFailure> {
+    let provisioner = site.variable(&spec.control_plane_hosts[0], variables::PROVISIONER)?;
     if provisioner.as_deref() == Some("kubespray") || cluster["certificatesDir"] == KUBESPRAY_PKI {
-        return Some(
+        return Ok(Some(
             "kubespray writes this cluster's settings, and its next run would undo a change: change them in its inventory",
-        );
+        ));
     }
-    (cluster.is_null()).then_some(
+    Ok((cluster.is_null()).then_some(
         "kubeadm has not made this cluster, so apply writes no settings: change them on the nodes",
-    )
+    ))
 }
 
 async fn read_previous_proxy(kube: &KubeClient) -> Result<Option<Json>, StepFailure> {
@@ -159,9 +160,9 @@ impl SettingsDrift {
         )?;
         let is_proxy_begun = previous.is_some();
         configured.proxy = previous.unwrap_or(configured.proxy);
-        let declared = SettingDocuments::from_inventory(site, spec, &configured);
+        let declared = SettingDocuments::from_inventory(spec, &configured);
         let mut drift = Self {
-            foreign_owner: find_foreign_owner(site, spec, &configured.cluster),
+            foreign_owner: find_foreign_owner(site, spec, &configured.cluster)?,
             desired: configured.merge(&applied.documents, &declared),
             configured,
             is_proxy_begun,

@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::facts::machine::read_machine;
 use crate::facts::settings::{self, SettingMap};
 use crate::facts::spec::ClusterSpec;
@@ -45,7 +46,9 @@ pub(crate) async fn compare_with_file(
     (host, node): (&str, &str),
 ) -> Result<Option<Vec<String>>, StepFailure> {
     let mut declared = settings::list_settings(&spec.kubelet_overrides);
-    let own = (site.value)(host, "kubelet_configuration")?.filter(Json::is_object);
+    let own = site
+        .variable(host, variables::KUBELET_CONFIGURATION)?
+        .filter(Json::is_object);
     declared.extend(own.iter().flat_map(settings::list_settings));
     if declared.is_empty() {
         return Ok(Some(Vec::new()));

@@ -2,11 +2,12 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
-use crate::facts::certs::etcd_member_certs;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+
+type MatchRule<'a> = dyn Fn(&DeclaredMember, &EtcdMember) -> bool + 'a;
 
 /// What the inventory says about the member of a host.
 struct DeclaredMember {
@@ -17,10 +18,13 @@ struct DeclaredMember {
 
 impl DeclaredMember {
     fn read(site: &ClusterSite, host: &str) -> Self {
+        let known = site.addresses(host);
+        let mut addresses = known.for_etcd();
+        addresses.extend(known.of_node);
         Self {
             host: host.to_owned(),
-            addresses: etcd_member_certs::addresses(site, host),
-            name: (site.variable)(host, "etcd_member_name").unwrap_or_else(|| host.to_owned()),
+            addresses,
+            name: known.etcd_member_name.unwrap_or(known.host),
         }
     }
 
@@ -48,7 +52,7 @@ fn match_members(hosts: &[DeclaredMember], view: &ClusterView) -> BTreeMap<Strin
     let is_configured = |declared: &DeclaredMember, member: &EtcdMember| {
         view.configured_on.get(&declared.host) == Some(&member.id)
     };
-    let rules: [&dyn Fn(&DeclaredMember, &EtcdMember) -> bool; 4] = [
+    let rules: [&MatchRule<'_>; 4] = [
         // Several members may share a machine's address.
         &|declared, member| declared.has_address_of(member) && is_configured(declared, member),
         &DeclaredMember::has_address_of,

@@ -21,7 +21,6 @@ use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_journal::EventSink;
 use kopsrun_runner::facts::FactCache;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// What a kubelet leaves. The machine ID alone says too little: images are copied together with it.
@@ -124,23 +123,17 @@ pub fn zone(node: &Node) -> String {
     zone.cloned().unwrap_or_default()
 }
 
-/// The address of a host among its peers, as the inventory has it.
+/// The IP address of a host among its peers.
 pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
-    let candidates = ["ip", "access_ip", "ansible_host", "ip6", "access_ip6"];
-    let candidates = candidates
-        .iter()
-        .filter_map(|name| (site.variable)(host, name));
-    let mut candidates = candidates.chain([host.to_owned()]);
-    candidates.find(|text| text.parse::<IpAddr>().is_ok())
+    site.addresses(host).in_cluster()
 }
 
 /// The node that a host of the inventory is: by its name, or by its address where nodes are called otherwise.
 pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a Node> {
     let named = |node: &&Node| name(node).eq_ignore_ascii_case(host);
     nodes.iter().find(named).or_else(|| {
-        let address = ["ip", "ansible_host"]
-            .iter()
-            .find_map(|name| (site.variable)(host, name))?;
+        let own = site.addresses(host);
+        let address = own.in_cluster().unwrap_or_else(|| own.for_ssh().to_owned());
         // A node writes its addresses itself: a sick one that claims this address must not get a healthy host repaired.
         let claiming = nodes
             .iter()

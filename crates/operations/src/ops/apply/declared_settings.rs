@@ -6,12 +6,12 @@ use super::compare::{DifferenceKind, HostDifference};
 use super::facts::{DeclaredHost, MachineFinding, SettingsFindings};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::facts::api_route::declared_endpoint::compare_endpoint;
 use crate::facts::configuration::declared::{DeclaredNodeFiles, ENCRYPT};
 use crate::facts::configuration::{CLUSTER, SettingsDrift, group_by_text, running_kubelet};
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
 use crate::facts::etcd::status;
-use crate::facts::settings::{items, to_text};
 use crate::facts::spec::ClusterSpec;
 use crate::facts::{encryption_faults, kubespray_variables, node};
 use crate::steps::create::prepare::has_own_packages;
@@ -86,7 +86,7 @@ pub(super) async fn read_settings(
     found
         .notes
         .extend(crate::facts::inventory_names::warn_of_ignored(site));
-    if has_own_packages(site) {
+    if has_own_packages(site)? {
         found
             .notes
             .extend(kubespray_variables::warn_of_unused(site, &all));
@@ -187,8 +187,8 @@ async fn compare_encryption(
     }
     // kubespray's variables. kopsrun sets neither, so it says where they don't hold.
     let host = &planes[0].remote.name;
-    let resources = (site.value)(host, "kube_encryption_resources")?.unwrap_or_default();
-    for name in items(&resources).map(to_text) {
+    let resources = site.variable(host, variables::KUBE_ENCRYPTION_RESOURCES)?;
+    for name in resources.unwrap_or_default() {
         let mut meant = file.meant_entries().flat_map(|entry| &entry.resources);
         if !meant.any(|one| *one == name || one.contains('*')) {
             let text = format!(
@@ -197,7 +197,7 @@ async fn compare_encryption(
             found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
         }
     }
-    if let Some(wanted) = (site.variable)(host, "kube_encryption_algorithm")
+    if let Some(wanted) = site.variable(host, variables::KUBE_ENCRYPTION_ALGORITHM)?
         && let Some(key) = file.meant_entries().find_map(|entry| entry.keys.first())
         && key.provider != wanted
     {

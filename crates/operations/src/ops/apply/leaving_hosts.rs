@@ -136,7 +136,7 @@ pub(super) fn include_hosts(
             let control_plane_hosts = groups::control_plane_hosts(site);
             let dir = control_plane_hosts
                 .first()
-                .and_then(|plane| (site.variable)(plane, "inventory_dir"));
+                .map(|plane| site.inventory_dir(plane));
             let way = vars([
                 ("ansible_host", json!(address)),
                 ("ip", json!(address)),
@@ -162,7 +162,7 @@ pub(super) fn include_hosts(
             added.map_err(|fault| refusal(&fault.message))?;
         }
     }
-    Ok(site.with_inventory(Arc::new(inventory)))
+    site.with_inventory(Arc::new(inventory))
 }
 
 /// The name becomes the `--limit` of a play: that of a group, or a pattern, would reset other machines.

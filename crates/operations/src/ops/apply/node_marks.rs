@@ -7,6 +7,7 @@ use super::ApplyOptions;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::engine::variables;
 use crate::facts::node::{self, parse_labels};
 use crate::ops::configure::config_maps::{self, NAMESPACE};
 use crate::steps::labels_taints::{NodeMarks, is_temporary};
@@ -114,11 +115,11 @@ pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks,
             "{host}: `{name}` in the inventory must be {expected}"
         ))
     };
-    let read = |name| Ok::<_, StepFailure>((site.value)(host, name)?.unwrap_or(Json::Null));
-    if !matches!(read("node_labels")?, Json::Null | Json::Object(_)) {
+    let read = |name| Ok::<_, StepFailure>(site.variable(host, name)?.unwrap_or(Json::Null));
+    if !matches!(read(variables::NODE_LABELS)?, Json::Null | Json::Object(_)) {
         return Err(wrong("node_labels", "a mapping such as {disk: ssd}"));
     }
-    if serde_json::from_value::<Option<Vec<String>>>(read("node_taints")?).is_err() {
+    if serde_json::from_value::<Option<Vec<String>>>(read(variables::NODE_TAINTS)?).is_err() {
         return Err(wrong(
             "node_taints",
             "a list such as ['gpu=yes:NoSchedule']",

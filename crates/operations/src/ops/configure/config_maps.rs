@@ -82,7 +82,7 @@ pub(crate) async fn record_inventory(
 ) -> Result<(), StepFailure> {
     let spec = ClusterSpec::read(site)?;
     let cluster = settings::read_config_map(kube, settings::CLUSTER_CONFIGURATION).await?;
-    if find_foreign_owner(site, &spec, &cluster.unwrap_or_default()).is_some() {
+    if find_foreign_owner(site, &spec, &cluster.unwrap_or_default())?.is_some() {
         return Ok(());
     }
     let now = AppliedSettings {

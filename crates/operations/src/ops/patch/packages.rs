@@ -5,6 +5,7 @@ use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
+use crate::engine::variables::{ANSIBLE_PKG_MGR, KOPSRUN_RESTART_SERVICES};
 use crate::facts::proxy::{self, ProxyEnvironment};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ProcessSelector;
@@ -67,11 +68,10 @@ pub(super) fn words_after(output: &str, word: &str) -> Vec<String> {
 const RESTARTABLE: &str = "ssh sshd cron crond atd rsyslog systemd-journald systemd-timesyncd chrony chronyd ntp ntpd ntpsec \
     polkit irqbalance postfix postfix@- exim4 node_exporter prometheus-node-exporter \
     containerd crio etcd kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler";
-const MORE_RESTARTABLE: &str = "kopsrun_restart_services";
 
 /// Patterns of the shell, between spaces: ours, and those of the inventory.
 fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
-    let Some(value) = (site.value)(host, MORE_RESTARTABLE)? else {
+    let Some(value) = site.variable(host, KOPSRUN_RESTART_SERVICES)? else {
         return Ok(RESTARTABLE.to_owned());
     };
     let is_pattern = |name: &String| !name.is_empty() && is_plain(&name.replace(['*', '@'], "x"));
@@ -80,10 +80,10 @@ fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFa
             Ok(format!("{RESTARTABLE} {}", names.join(" ")))
         }
         _ => Err(StepFailure::new(format!(
-            "{host}: {MORE_RESTARTABLE} is not a list of service names"
+            "{host}: {KOPSRUN_RESTART_SERVICES} is not a list of service names"
         ))
         .hint(format!(
-            "write it like this: {MORE_RESTARTABLE}: [nginx, 'myapp@*']"
+            "write it like this: {KOPSRUN_RESTART_SERVICES}: [nginx, 'myapp@*']"
         ))),
     }
 }
@@ -103,7 +103,7 @@ impl HostPackages {
         host: &str,
         options: &PatchOptions,
     ) -> Result<Self, StepFailure> {
-        let manager = (site.variable)(host, "ansible_pkg_mgr").unwrap_or_default();
+        let manager = site.variable(host, ANSIBLE_PKG_MGR)?.unwrap_or_default();
         let functions = format!(
             "manager={}; restartable={}; named={}; security={}\n{FUNCTIONS}",
             quote(&manager),

@@ -1,5 +1,6 @@
 //! kubeadm's configuration for the new machines: what the old cluster had, without what belonged to its machines.
 
+use crate::engine::variables;
 use crate::facts::settings::items;
 use crate::facts::spec::ClusterSpec;
 use constcat::concat;
@@ -133,12 +134,7 @@ pub(super) struct RebuildConfiguration {
 }
 
 impl RebuildConfiguration {
-    /// `is_declared`: the inventory has this variable, so its value in `declared` is no default.
-    pub(super) fn new(
-        declared: &ClusterSpec,
-        is_declared: &dyn Fn(&str) -> bool,
-        old: &RecordedCluster,
-    ) -> Self {
+    pub(super) fn new(declared: &ClusterSpec, old: &RecordedCluster) -> Self {
         let (mut spec, mut notes) = (declared.clone(), Vec::new());
         let mut cluster = old.configuration.clone();
         if let Some(other) = spec
@@ -152,15 +148,19 @@ impl RebuildConfiguration {
             ));
         }
         for (variable, value, place) in [
-            ("cluster_name", &mut spec.name, "/clusterName"),
-            ("dns_domain", &mut spec.dns_domain, "/networking/dnsDomain"),
+            (variables::CLUSTER_NAME, &mut spec.name, "/clusterName"),
             (
-                "kube_pods_subnet",
+                variables::DNS_DOMAIN,
+                &mut spec.dns_domain,
+                "/networking/dnsDomain",
+            ),
+            (
+                variables::KUBE_PODS_SUBNET,
                 &mut spec.pod_subnet,
                 "/networking/podSubnet",
             ),
             (
-                "kube_service_addresses",
+                variables::KUBE_SERVICE_ADDRESSES,
                 &mut spec.service_subnet,
                 "/networking/serviceSubnet",
             ),
@@ -169,7 +169,7 @@ impl RebuildConfiguration {
                 .pointer(place)
                 .and_then(Json::as_str)
                 .unwrap_or_default();
-            if is_declared(variable) && value != recorded {
+            if declared.is_declared(variable) && value != recorded {
                 notes.push(format!(
                     "{variable} stays '{recorded}', although the inventory has '{value}'"
                 ));
@@ -177,7 +177,7 @@ impl RebuildConfiguration {
             recorded.clone_into(value);
         }
         match cluster["imageRepository"].as_str() {
-            Some(recorded) if !is_declared("kube_image_repo") => {
+            Some(recorded) if !declared.is_declared(variables::KUBE_IMAGE_REPO) => {
                 recorded.clone_into(&mut spec.image_repository);
             }
             _ => cluster["imageRepository"] = json!(spec.image_repository),

@@ -56,7 +56,7 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
 
 fn configure(variables: &Json, old: &RecordedCluster) -> RebuildConfiguration {
     let declared = ClusterSpec::from_variables(variables).expect("a spec");
-    RebuildConfiguration::new(&declared, &|name| variables.get(name).is_some(), old)
+    RebuildConfiguration::new(&declared, old)
 }
 
 #[test]

@@ -68,9 +68,7 @@ impl Operation for RebuildOptions {
         if let ClusterPresence::Exists { evidence } = &presence {
             return Err(refuse_existing_cluster(evidence).into());
         }
-        let is_declared =
-            |name: &str| (cx.site.variable)(&declared.control_plane_hosts[0], name).is_some();
-        let configuration = RebuildConfiguration::new(&declared, &is_declared, &contents.cluster);
+        let configuration = RebuildConfiguration::new(&declared, &contents.cluster);
         let spec = configuration.spec;
         old_cluster::require_silence(&cx.site, &spec, &contents, &presence, self.isolated).await?;
         seed_files::require_named_files(&cx.site, &spec, &contents).await?;

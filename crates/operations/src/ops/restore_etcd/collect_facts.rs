@@ -242,17 +242,9 @@ async fn peers(
 
 /// Addresses and names by which the inventory knows a host.
 pub(crate) fn addresses(site: &ClusterSite, host: &str) -> Vec<String> {
-    let variables = [
-        "etcd_access_address",
-        "etcd_address",
-        "access_ip",
-        "ip",
-        "ansible_host",
-    ];
-    let addresses = variables
-        .iter()
-        .filter_map(|name| (site.variable)(host, name));
-    addresses.chain([host.to_owned()]).collect()
+    let addresses = site.addresses(host);
+    let all = addresses.by_kind_for_etcd().into_iter().flatten();
+    all.map(str::to_owned).collect()
 }
 
 /// The URL is at one of these addresses.

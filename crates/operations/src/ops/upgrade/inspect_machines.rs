@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::groups;
+use crate::engine::variables;
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::rotation;
 use crate::facts::machine::{check_node_layout, read_machine};
@@ -68,14 +69,16 @@ pub(super) async fn check(
         let has = |finding: &str| found.lines().any(|line| line == finding);
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
-                let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");
-                machine_rules::allows_cgroup_v1(shared, Some(&ignored.unwrap_or_default()))
+                let ignored = site.variable(host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
+                machine_rules::allows_cgroup_v1(
+                    shared,
+                    Some(&ignored.unwrap_or_default().to_string()),
+                )
             }
             // It writes the setting only during the upgrade to 1.35.
-            NodeProvisioner::Kubespray(_) => (site.variable)(host, "kubelet_fail_cgroup_v1")
-                .map_or(has("cgroup-v1-allowed"), |value| {
-                    host::parse_boolean(&value) == Some(false)
-                }),
+            NodeProvisioner::Kubespray(_) => site
+                .variable(host, variables::KUBELET_FAIL_CGROUP_V1)?
+                .map_or(has("cgroup-v1-allowed"), |fails| !fails),
             _ => has("cgroup-v1-allowed"),
         };
         let kubeadm = found

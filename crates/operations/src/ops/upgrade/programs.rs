@@ -3,6 +3,7 @@
 use super::kubernetes_change::KubernetesChange;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::facts::node;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
@@ -54,7 +55,10 @@ fn directory(
     version: &str,
     is_goal: bool,
 ) -> Result<PathBuf, StepFailure> {
-    let named = PathBuf::from((site.variable)(host, "kubernetes_programs").unwrap_or_default());
+    let named = PathBuf::from(
+        site.variable(host, variables::KUBERNETES_PROGRAMS)?
+            .unwrap_or_default(),
+    );
     let own = named.entry(version);
     let dir = if is_goal && !own.is_dir() { named } else { own };
     if dir.join("kubelet").is_file() {

@@ -2,6 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::proxy;
 use crate::steps::create::prepare::has_own_packages;
@@ -59,12 +60,10 @@ pub(super) fn kubespray_rollback_refusal() -> StepFailure {
 impl NodeProvisioner {
     /// The one that can bring another version.
     pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        let own = || has_own_packages(site).then_some(Self::Kubeadm);
-        Self::for_host(site, host, CHOICES)?
-            .or_else(own)
-            .ok_or_else(|| {
-                StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
-            })
+        let own = has_own_packages(site)?.then_some(Self::Kubeadm);
+        Self::for_host(site, host, CHOICES)?.or(own).ok_or_else(|| {
+            StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
+        })
     }
 
     /// Run a part on these hosts (`node1,node2`).
@@ -86,7 +85,7 @@ impl NodeProvisioner {
                 return Err(kubespray_rollback_refusal());
             }
         };
-        let vars = software.for_kubespray(hosts);
+        let vars = software.for_kubespray(hosts)?;
         let of = software.cx;
         kubespray.run(names, limit, vars, of).await
     }
@@ -131,16 +130,20 @@ impl SoftwareTarget<'_> {
     }
 
     /// It writes the version as the inventory does, and leaves the pods to us.
-    fn for_kubespray(self, host: &str) -> IndexMap<String, Value> {
-        let known = (self.cx.site.variable)(host, "kube_version").unwrap_or_default();
-        let version = if known.starts_with('v') {
+    fn for_kubespray(self, host: &str) -> Result<IndexMap<String, Value>, StepFailure> {
+        let known = self
+            .cx
+            .site
+            .variable(host, variables::KUBE_VERSION)?
+            .unwrap_or_default();
+        let version = if known.as_str().is_some_and(|known| known.starts_with('v')) {
             self.version
         } else {
             self.version.trim_start_matches('v')
         };
-        vars([
+        Ok(vars([
             ("kube_version", json!(version)),
             ("drain_nodes", json!(false)),
-        ])
+        ]))
     }
 }

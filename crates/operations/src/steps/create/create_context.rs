@@ -6,6 +6,7 @@ use super::machine_state::{CreationMark, CreationState, DIR};
 use super::{ClusterSeed, SeedFile};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
+use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::configuration::declared::DeclaredNodeFiles;
 use crate::facts::node::{self, api};
@@ -58,7 +59,7 @@ impl PlannedNode {
             });
         }
         let marks = marks.with_inventory(site, host)?;
-        let ignored = (site.value)(host, "kubeadm_ignore_preflight_errors")?;
+        let ignored = site.variable(host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
         let ignored = ignored
             .map(serde_json::from_value)
             .transpose()

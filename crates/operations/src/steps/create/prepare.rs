@@ -8,6 +8,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::variables::{self, Variable};
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::host::{PREPARED, has_path};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
@@ -23,11 +24,11 @@ use std::sync::Arc;
 
 const TAG: &str = "prepare";
 /// Variables that the role reads by itself. A machine is prepared again when one changes.
-const SETTINGS: [&str; 4] = [
-    "kube_package_repository",
-    "container_runtime_packages",
-    "containerd_registries_mirrors",
-    "containerd_restrict_oom_score_adj",
+const SETTINGS: [Variable<serde_json::Value>; 4] = [
+    variables::KUBE_PACKAGE_REPOSITORY,
+    variables::CONTAINER_RUNTIME_PACKAGES.as_json(),
+    variables::CONTAINERD_REGISTRIES_MIRRORS,
+    variables::CONTAINERD_RESTRICT_OOM_SCORE_ADJ,
 ];
 
 pub(crate) struct MachinePreparation {
@@ -68,14 +69,16 @@ pub(crate) async fn prepare_machines(
 }
 
 /// The inventory is one from which kopsrun creates the cluster, so its nodes have the packages that kopsrun installs.
-pub(crate) fn has_own_packages(site: &ClusterSite) -> bool {
-    groups::control_plane_hosts(site)
-        .first()
-        .is_some_and(|host| {
-            let variable = |name| (site.variable)(host, name).unwrap_or_default();
-            !variable("kube_network_manifest").is_empty()
-                && ["", "kubeadm"].contains(&variable("provisioner").as_str())
-        })
+pub(crate) fn has_own_packages(site: &ClusterSite) -> Result<bool, StepFailure> {
+    let Some(host) = groups::control_plane_hosts(site).into_iter().next() else {
+        return Ok(false);
+    };
+    let network = site.variable(&host, variables::KUBE_NETWORK_MANIFEST)?;
+    let provisioner = site.variable(&host, variables::PROVISIONER)?;
+    Ok(
+        network.is_some_and(|files| files != "")
+            && provisioner.is_none_or(|name| name == "kubeadm"),
+    )
 }
 
 impl MachinePreparation {
@@ -195,7 +198,9 @@ impl MachinePreparation {
 
     /// Of all that decides how the machine is prepared.
     fn hash_settings(&self, host: &str) -> Result<String, StepFailure> {
-        let own = SETTINGS.iter().map(|name| (self.cx.site.value)(host, name));
+        let own = SETTINGS
+            .iter()
+            .map(|name| self.cx.site.variable(host, *name));
         let own = own.collect::<Result<Vec<_>, _>>()?;
         let images = self.bundles.for_host(host).map(HostBundle::list_images);
         let mut all = vec![

@@ -2,6 +2,7 @@
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
+use crate::engine::variables;
 use crate::facts::package_manager;
 use crate::steps::create::prepare::MachinePreparation;
 use crate::steps::machine_rules;
@@ -48,7 +49,7 @@ impl JoinContext {
             } else {
                 copied
             };
-            let allows_cgroup_v1 = self.allows_cgroup_v1(new_node);
+            let allows_cgroup_v1 = self.allows_cgroup_v1(new_node)?;
             machines.push(new_node.inspection.for_rules(
                 &new_node.host,
                 (version, containerd),
@@ -59,15 +60,18 @@ impl JoinContext {
     }
 
     /// The new kubelet gets the template's settings.
-    fn allows_cgroup_v1(&self, new_node: &NewNode) -> bool {
+    fn allows_cgroup_v1(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
         let mut files = self.peer.files.values();
-        let ignored = (self.cx.site.variable)(&new_node.host, "kubeadm_ignore_preflight_errors");
+        let ignored = self
+            .cx
+            .site
+            .variable(&new_node.host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
         // A control-plane node joins without kubeadm's checks.
         let is_checked = self.provisioner == NodeProvisioner::Kubeadm && !self.plane;
-        let ignored = is_checked.then(|| ignored.unwrap_or_default());
-        files.any(|file| {
+        let ignored = is_checked.then(|| ignored.unwrap_or_default().to_string());
+        Ok(files.any(|file| {
             let settings = String::from_utf8_lossy(file.bytes.expose());
             machine_rules::allows_cgroup_v1(&settings, ignored.as_deref())
-        })
+        }))
     }
 }

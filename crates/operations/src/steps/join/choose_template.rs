@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::engine::variables;
 use crate::facts::host::read_architecture;
 use crate::facts::node;
 use crate::facts::template::compare_nodes::{self, NodeSoftware, TemplateChoice};
@@ -169,13 +170,16 @@ async fn copied_architecture(
     site: &ClusterSite,
     hosts: &[String],
 ) -> Result<Option<String>, StepFailure> {
-    let gets_copies = |host: &&String| {
-        (site.variable)(host, "provisioner").as_deref() != Some("kubespray")
-            && !has_packages(site, host)
-    };
-    let asked = hosts
-        .iter()
-        .filter(gets_copies)
+    let mut copied = Vec::new();
+    for host in hosts {
+        let provisioner = site.variable(host, variables::PROVISIONER)?;
+        if provisioner.as_deref() != Some("kubespray") && !has_packages(site, host)? {
+            copied.push(host);
+        }
+    }
+
+    let asked = copied
+        .into_iter()
         .map(|host| async move { read_architecture(&site.host(host).await.ok()?).await.ok() });
     let mut all: BTreeSet<String> = join_all(asked).await.into_iter().flatten().collect();
     match all.len() {
@@ -187,9 +191,9 @@ async fn copied_architecture(
     }
 }
 
-pub(super) fn has_packages(site: &ClusterSite, host: &str) -> bool {
-    (site.variable)(host, "kubernetes_packages")
-        .is_some_and(|packages| !matches!(packages.as_str(), "" | "[]"))
+pub(super) fn has_packages(site: &ClusterSite, host: &str) -> Result<bool, StepFailure> {
+    let packages = site.variable(host, variables::KUBERNETES_PACKAGES)?;
+    Ok(packages.is_some_and(|packages| packages != "" && packages != serde_json::json!([])))
 }
 
 /// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.

@@ -1,6 +1,7 @@
 //! Empty machines get the packages that the cluster was created with. Copied binaries alone could never be upgraded.
 
 use super::choose_template::has_packages;
+use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::spec::ClusterSpec;
 use crate::steps::create::{self, prepare::MachinePreparation};
@@ -10,14 +11,16 @@ use std::sync::Arc;
 /// `version`: of the template node, whose binaries then match the packages.
 pub(super) async fn observe(
     cx: &RunContext,
-    hosts: &[String],
+    new_hosts: &[String],
     version: &str,
 ) -> Result<Option<Arc<MachinePreparation>>, StepFailure> {
-    let mut hosts = hosts.to_vec();
-    hosts.retain(|host| {
-        let provisioner = (cx.site.variable)(host, "provisioner");
-        provisioner.is_none_or(|name| name == "kubeadm") && !has_packages(&cx.site, host)
-    });
+    let mut hosts = Vec::new();
+    for host in new_hosts {
+        let provisioner = cx.site.variable(host, variables::PROVISIONER)?;
+        if provisioner.is_none_or(|name| name == "kubeadm") && !has_packages(&cx.site, host)? {
+            hosts.push(host.clone());
+        }
+    }
     if hosts.is_empty() {
         return Ok(None);
     }

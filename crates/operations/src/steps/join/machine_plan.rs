@@ -4,8 +4,9 @@ use super::ReplacedNode;
 use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
 use super::node_packages::PackagePlan;
-use super::saved_settings::{KEEP, SavedSettings};
+use super::saved_settings::SavedSettings;
 use crate::engine::StepFailure;
+use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::container_runtime::list_paths;
@@ -89,7 +90,7 @@ impl JoinContext {
             ..MachinePlan::default()
         };
         plan.files = self.plan_files(new_node, saved, &mut plan.notes).await?;
-        if has_packages(&self.cx.site, host) && self.bundles.for_host(host).is_none() {
+        if has_packages(&self.cx.site, host)? && self.bundles.for_host(host).is_none() {
             plan.programs.retain(|one| {
                 template.owner(&one.path).is_none()
                     && !KUBERNETES_PACKAGES
@@ -348,7 +349,7 @@ impl JoinContext {
                         format!("[ -e {} ]", quote(named)),
                         format!("{named}, which the old machine's {path} names"),
                         format!(
-                            "install it there; or, for a node like the others, set `{KEEP}: false` in the inventory"
+                            "install it there; or, for a node like the others, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory"
                         ),
                     );
                 }

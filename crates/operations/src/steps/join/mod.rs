@@ -172,7 +172,7 @@ pub(crate) async fn observe(
         };
         endpoint = node_join.check_for_kubespray(hosts, replaced, all).await?;
     }
-    if has_own_packages(&cx.site) && !request.is_unconfirmed {
+    if has_own_packages(&cx.site)? && !request.is_unconfirmed {
         packages = install_packages::observe(cx, hosts, &node_join.version).await?;
     }
     notes.extend(Box::pin(node_join.check_rules(&peer_node, packages.as_deref())).await?);

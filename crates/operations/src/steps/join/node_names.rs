@@ -27,7 +27,7 @@ pub(super) async fn of_new_machine(
     })?;
     // kubespray chooses the address itself.
     if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
-        check_network(&peer.who, address_by_same_rule(site, host, &address, peer))?;
+        check_network(&peer.who, address_by_same_rule(site, host, peer))?;
     }
     let of_peer = &peer.who.second_address;
     let mut second_address = String::new();
@@ -37,11 +37,8 @@ pub(super) async fn of_new_machine(
             .values()
             .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(of_peer))
     {
-        let mut known = ["ip6", "access_ip", "ansible_host"]
-            .iter()
-            .filter_map(|name| (site.variable)(host, name));
-        second_address = known
-            .find(|other| is_of_other_family(other, &address))
+        let known = site.addresses(host);
+        second_address = known.all().find(|other| is_of_other_family(other, &address)).map(str::to_owned)
             .ok_or_else(|| {
                 StepFailure::new(format!(
                     "the cluster is dual-stack ({} also has {of_peer}), but this host's second address is unknown",
@@ -68,22 +65,23 @@ pub(super) async fn of_new_machine(
 }
 
 /// What the variable that gave `host` its address gives the peer. None: the operator has named the address for the cluster.
-fn address_by_same_rule(
-    site: &ClusterSite,
-    host: &str,
-    address: &str,
-    peer: &TemplateNode,
-) -> Option<String> {
-    let gave_it = |name: &&str| (site.variable)(host, name).as_deref() == Some(address);
-    let name = ["ip", "ip6", "access_ip", "ansible_host"]
-        .into_iter()
-        .find(gave_it);
-    if matches!(name, Some("ip" | "ip6")) {
+fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> Option<String> {
+    let own = site.addresses(host);
+    let address = own.in_cluster();
+    if address == own.ip || address == own.ip6 {
         return None;
     }
-    name.and_then(|name| (site.variable)(&peer.remote.name, name))
-        .filter(|text| text.parse::<IpAddr>().is_ok())
-        .or_else(|| node::address(site, &peer.remote.name))
+
+    let of_peer = site.addresses(&peer.remote.name);
+    let kind = own
+        .by_kind()
+        .iter()
+        .rposition(|one| *one == address.as_deref());
+    let same_kind = kind.and_then(|kind| of_peer.by_kind()[kind]);
+    let same_kind = same_kind.filter(|text| text.parse::<IpAddr>().is_ok());
+    same_kind
+        .map(str::to_owned)
+        .or_else(|| of_peer.in_cluster())
 }
 
 /// A rule that gives the peer a wrong address, `listed`, is wrong for the new machine too.

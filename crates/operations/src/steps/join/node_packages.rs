@@ -4,6 +4,7 @@ use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::engine::host_files;
+use crate::engine::variables;
 use crate::facts::host::read_package_versions;
 use crate::facts::proxy;
 use crate::facts::template::node_files::NodeFile;
@@ -35,15 +36,16 @@ pub(super) struct PackagePlan {
 
 impl JoinContext {
     /// Not one that a bundle or the inventory gives it, or whose files it gets as copies.
-    fn follows_template(&self, host: &str, package: &str) -> bool {
-        let variable = |name| (self.cx.site.variable)(host, name);
+    fn follows_template(&self, host: &str, package: &str) -> Result<bool, StepFailure> {
+        let site = &self.cx.site;
         let is_chosen = if KUBERNETES_PACKAGES.contains(&package) {
-            has_packages(&self.cx.site, host)
-                || variable("provisioner").as_deref() == Some("binaries")
+            has_packages(site, host)?
+                || site.variable(host, variables::PROVISIONER)?.as_deref() == Some("binaries")
         } else {
-            variable("container_runtime_packages").is_some()
+            site.variable(host, variables::CONTAINER_RUNTIME_PACKAGES)?
+                .is_some()
         };
-        !is_chosen && !has_own_packages(&self.cx.site) && self.bundles.for_host(host).is_none()
+        Ok(!is_chosen && !has_own_packages(site)? && self.bundles.for_host(host).is_none())
     }
 
     /// # Errors
@@ -55,7 +57,11 @@ impl JoinContext {
     ) -> Result<PackagePlan, StepFailure> {
         let (host, template) = (&new_node.host, &self.peer.remote.name);
         let mut missing = self.peer.system.packages.clone();
-        missing.retain(|name, _| self.follows_template(host, name));
+        for name in self.peer.system.packages.keys() {
+            if !self.follows_template(host, name)? {
+                missing.remove(name);
+            }
+        }
         if missing.is_empty() {
             return Ok(PackagePlan::default());
         }

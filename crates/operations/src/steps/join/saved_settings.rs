@@ -3,6 +3,7 @@
 use super::ReplacedNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
 use crate::facts::cluster_identity::sets_of_this_cluster;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use crate::facts::template::compare_files::compare_contents;
@@ -11,9 +12,6 @@ use kopsrun_backup::find_certificates::{self, HostFile};
 use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS};
 use std::collections::BTreeMap;
 use std::path::Path;
-
-/// The variable that turns this off, for a machine that was broken or broken into.
-pub(super) const KEEP: &str = "kopsrun_keep_node_settings";
 
 type FilesByPath = BTreeMap<String, HostFile>;
 
@@ -32,16 +30,9 @@ impl SavedSettings {
         old: &ReplacedNode,
         template: &TemplateNode,
     ) -> Result<Self, StepFailure> {
-        let keep = (site.variable)(&old.node, KEEP).unwrap_or_default();
-        match host::parse_boolean(&keep) {
-            Some(false) => return Ok(Self::default()),
-            None if !keep.is_empty() => {
-                return Err(StepFailure::new(format!(
-                    "{}: {KEEP} is '{keep}'; expected true or false",
-                    old.node
-                )));
-            }
-            _ => {}
+        // The operator turns it off for a machine that was broken or broken into.
+        if site.variable(&old.node, KOPSRUN_KEEP_NODE_SETTINGS)? == Some(false) {
+            return Ok(Self::default());
         }
         Ok(Self::read_newest(site, old, template)
             .await
@@ -89,7 +80,7 @@ impl SavedSettings {
         let files = select_own_files(own?, [&usual?, &template.files], &names);
         let paths = Vec::from_iter(files.keys().map(String::as_str)).join(", ");
         let note = format!(
-            "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KEEP}: false` in the inventory)",
+            "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
             old.node, set.manifest.set
         );
         Ok(Self {

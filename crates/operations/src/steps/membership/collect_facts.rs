@@ -26,7 +26,7 @@ use futures::future::{join, join_all};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{ArchivedHost, BackupSet};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
-use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
+use kopsrun_cluster::etcd::etcd_settings::{EtcdSettings, host_of};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBESPRAY_ETCD_CA;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
@@ -247,7 +247,16 @@ impl ClusterAccess {
         }
         let name = own.and_then(|gate| gate.settings.name()).map(str::to_owned);
         let name = name.or_else(|| {
-            let name = (site.variable)(host, "etcd_member_name");
+            let known = site.addresses(host);
+            // The new machine may have another address than the member that it replaces.
+            let is_at_node = |url: &String| known.of_node.as_deref() == Some(host_of(url));
+            let former = members
+                .iter()
+                .find(|member| member.peer_urls.iter().any(is_at_node));
+            if let Some(former) = former.filter(|former| former.has_started()) {
+                return Some(former.name.clone());
+            }
+            let name = known.etcd_member_name;
             match site.etcd_cluster {
                 EtcdClusterKind::Main => name,
                 // As kubespray calls it.

@@ -10,23 +10,14 @@ use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use std::net::IpAddr;
 
-/// In kubespray's order of precedence.
-const VARIABLES: [&str; 5] = [
-    "etcd_access_address",
-    "etcd_address",
-    "access_ip",
-    "ip",
-    "ansible_host",
-];
-
-/// For each of `VARIABLES`, and last for the host's name: the value, if it is an IP address.
+/// One for each kind of address that a host may have, if it is an IP address.
 pub(super) type InventoryAddresses = Vec<Option<String>>;
 
 pub(super) fn inventory_addresses(site: &ClusterSite, host: &str) -> InventoryAddresses {
-    let values = VARIABLES.iter().map(|name| (site.variable)(host, name));
-    let values = values.chain([Some(host.to_owned())]);
+    let addresses = site.addresses(host);
+    let values = addresses.by_kind_for_etcd().into_iter();
     values
-        .map(|value| value.filter(|value| is_ip(value)))
+        .map(|value| value.filter(|value| is_ip(value)).map(str::to_owned))
         .collect()
 }
 

@@ -6,7 +6,6 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
-use crate::facts::api_route::KINDS;
 use crate::facts::api_route::{NodeRoute, former_address};
 use crate::facts::urls::{is_loopback, url_host};
 use futures::future::join_all;
@@ -42,7 +41,7 @@ pub(crate) struct UpdateBalancers {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct BackendHost {
     name: String,
-    /// One for each of `KINDS`, then its name; empty: it has none of that kind.
+    /// One for each kind of address, then its name; empty: it has none of that kind.
     addresses: Vec<String>,
 }
 
@@ -202,13 +201,16 @@ impl UpdateBalancers {
         hosts.extend(self.with.iter().chain(&self.without).cloned());
         hosts.retain(|host| Some(host) != self.later.as_ref());
         let known = hosts.iter().map(|host| {
-            let addresses = KINDS.iter().map(|kind| {
-                let address = (self.cx.site.variable)(host, kind);
-                address.filter(|own| !is_loopback(own)).unwrap_or_default()
+            let known = self.cx.site.addresses(host);
+            let addresses = known.by_kind().into_iter().map(|address| {
+                address
+                    .filter(|own| !is_loopback(own))
+                    .unwrap_or_default()
+                    .to_owned()
             });
             BackendHost {
                 name: host.clone(),
-                addresses: addresses.chain([host.clone()]).collect(),
+                addresses: addresses.collect(),
             }
         });
         let known = known.collect();

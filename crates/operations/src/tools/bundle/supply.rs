@@ -5,6 +5,7 @@ use super::image_name::ImageName;
 use super::image_store::NodeImageStore;
 use super::platform::MachinePlatform;
 use crate::engine::groups;
+use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::copy_binary;
 use futures::future::try_join_all;
@@ -180,14 +181,10 @@ async fn find_bundle(
     host: &String,
     version: BundleVersion<'_>,
 ) -> Result<Option<HostBundle>, StepFailure> {
-    let named = (cx.site.value)(host, "kube_bundle")?.unwrap_or_default();
-    if named.is_null() || named == "" {
+    let Some(named) = cx.site.variable(host, variables::KUBE_BUNDLE)? else {
         return Ok(None);
-    }
-    let named = named.as_str().ok_or_else(|| {
-        StepFailure::new(format!("{host}: `kube_bundle` is {named}, but must be the path of a bundle or of a directory of bundles"))
-    })?;
-    let bundles = open_bundles(&cx.site.resolve_path(host, named))?;
+    };
+    let bundles = open_bundles(&cx.site.resolve_path(host, &named))?;
     let remote = cx.site.host(host).await?;
     let platform = MachinePlatform::read_from(&remote).await?;
     let archive = choose_bundle(&bundles, host, &platform, version)?.clone();

@@ -5,7 +5,8 @@ use super::image_name::{ContainerImages, ImageName};
 use super::platform::BundleFormat;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::facts::package_manager::REPOSITORY;
+use crate::engine::variables;
+use crate::facts::package_manager;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::yaml;
@@ -59,17 +60,15 @@ impl WantedContent {
             list_own_images(spec, &options.images)?
         };
         // Of the nodes, not of the connected machine.
-        let value =
-            |name| (site.value)(&spec.control_plane_hosts[0], name).map(Option::unwrap_or_default);
-        let runtime = serde_json::from_value(value("container_runtime_packages")?);
-        let runtime: Vec<String> = runtime.unwrap_or_else(|_| vec!["containerd".to_owned()]);
+        let host = &spec.control_plane_hosts[0];
+        let runtime = site.variable(host, variables::CONTAINER_RUNTIME_PACKAGES)?;
+        let runtime = runtime.unwrap_or_else(|| vec!["containerd".to_owned()]);
         Ok(Self {
             version: parse_version(&version)?,
-            repository: value("kube_package_repository")?
-                .as_str()
-                .unwrap_or(REPOSITORY)
-                .to_owned(),
-            mirrors: value("containerd_registries_mirrors")?,
+            repository: package_manager::read_repository(site, host)?,
+            mirrors: site
+                .variable(host, variables::CONTAINERD_REGISTRIES_MIRRORS)?
+                .unwrap_or_default(),
             has_images: !options.no_images,
             images,
             packages: [runtime, options.packages.clone()].concat(),

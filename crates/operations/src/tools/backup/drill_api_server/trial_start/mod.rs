@@ -10,6 +10,7 @@ mod programs;
 use super::etcd_directory::EtcdDirectory;
 use super::{ApiDrillError, launch};
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::variables;
 use crate::engine::{StepFailure, WaitControl, groups};
 use crate::facts::api_requests::ClientCredentials;
 use crate::facts::api_resources::list_resources;
@@ -159,7 +160,8 @@ impl TrialStart {
             })?;
             let config = (change.manifests.get(&kind))
                 .map_or_else(|| state.config.clone(), |pod| read_config(pod, kind));
-            let program = TrialProgram::find(site, (host, state), &config, change.version);
+            let programs = site.variable(host, variables::KUBERNETES_PROGRAMS)?;
+            let program = TrialProgram::find(programs.as_deref(), state, &config, change.version);
             let program = program.ok_or_else(|| {
                 StepFailure::new(format!("`kubernetes_programs` has no {name} for {host}"))
             })?;

@@ -2,7 +2,6 @@
 
 use super::command::program_name;
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::WITH_RUNTIME_PROXY;
 use crate::facts::configuration::pod::split_image;
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
@@ -31,10 +30,10 @@ pub(super) enum TrialProgram {
 }
 
 impl TrialProgram {
-    /// `config`: how it will be started. `version`: another one than it has. None: only the provisioner knows where that comes from.
+    /// `programs`: the variable `kubernetes_programs`. `config`: how it will be started. `version`: another one than it has. None: only the provisioner knows where that comes from.
     pub(super) fn find(
-        site: &ClusterSite,
-        (host, state): (&str, &ComponentState),
+        programs: Option<&str>,
+        state: &ComponentState,
         config: &ComponentConfig,
         version: Option<ReleaseVersion>,
     ) -> Option<Self> {
@@ -47,9 +46,7 @@ impl TrialProgram {
         if let Some(image) = &config.image {
             return Some(Self::Image(format!("{}:v{version}", split_image(image).0)));
         }
-        let named = PathBuf::from(
-            (site.variable)(host, "kubernetes_programs").filter(|dir| !dir.is_empty())?,
-        );
+        let named = PathBuf::from(programs?);
         let program = state.kind.program();
         let paths = [
             named.entry(format!("v{version}")).entry(program),

@@ -1,0 +1,123 @@
+//! The one way from a host's name to its variables and addresses.
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::host_addresses::{HostAddresses, ObservedAddress};
+use crate::engine::variables::{self, Variable, VariableType};
+use crate::engine::{StepFailure, groups};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// From a host's name and a variable's to its rendered value. An error: its template can't be rendered.
+pub type RenderVariable = dyn Fn(&str, &str) -> Result<Option<Json>, StepFailure> + Send + Sync;
+
+type AddressesByHost = BTreeMap<String, Result<HostAddresses, StepFailure>>;
+
+/// The variables of one inventory. Clones share what has been read.
+#[derive(Clone)]
+pub struct HostVariables {
+    render: Arc<RenderVariable>,
+    /// Each host is parsed once: to match hosts with nodes asks for them again and again.
+    declared: Arc<Mutex<AddressesByHost>>,
+    observed: Arc<Mutex<BTreeMap<String, ObservedAddress>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl HostVariables {
+    pub fn new(render: Arc<RenderVariable>) -> Self {
+        Self {
+            render,
+            declared: Arc::default(),
+            observed: Arc::default(),
+        }
+    }
+
+    /// For another inventory of the same cluster.
+    pub(super) fn with_source(&self, render: Arc<RenderVariable>) -> Self {
+        Self {
+            observed: Arc::clone(&self.observed),
+            ..Self::new(render)
+        }
+    }
+
+    /// The same variables, with `value` for the hosts that don't set `variable`.
+    pub(crate) fn with_default(&self, variable: Variable<String>, value: &'static str) -> Self {
+        let render = Arc::clone(&self.render);
+        self.with_source(Arc::new(move |host, name| {
+            let default = (name == variable.name()).then(|| value.into());
+            Ok(render(host, name)?.or(default))
+        }))
+    }
+}
+
+impl ClusterSite {
+    /// Returns a variable of a host, or `None` if it is unset.
+    ///
+    /// # Errors
+    /// Its template can't be rendered, or its value has another type.
+    pub fn variable<T: VariableType>(
+        &self,
+        host: &str,
+        variable: Variable<T>,
+    ) -> Result<Option<T>, StepFailure> {
+        let found = (self.variables.render)(host, variable.name())?;
+        variable.parse(found).map_err(|why| StepFailure {
+            message: format!("{host}: {}", why.message),
+            ..why
+        })
+    }
+
+    /// The directory of the inventory file that names the host. Empty for a host that is in no file.
+    pub(crate) fn inventory_dir(&self, host: &str) -> String {
+        // The inventory sets it itself, so it is no template that could fail.
+        let dir = self.variable(host, variables::INVENTORY_DIR);
+        dir.unwrap_or_default().unwrap_or_default()
+    }
+
+    /// Returns the addresses of a host as the inventory alone has them.
+    pub(crate) fn declared_addresses(&self, host: &str) -> Result<HostAddresses, StepFailure> {
+        let mut declared = lock(&self.variables.declared);
+        let entry = declared.entry(host.to_owned());
+        entry
+            .or_insert_with(|| HostAddresses::read(host, |variable| self.variable(host, variable)))
+            .clone()
+    }
+
+    /// Returns the addresses of a host: those of the inventory, and the one that was read from the cluster where the inventory has none.
+    ///
+    /// A host whose addresses can't be rendered has only its name here. Nothing is done to such a host: [`Self::host`] fails for it, and
+    /// [`Self::check_addresses`] refuses the whole inventory if it runs etcd or the control plane.
+    pub fn addresses(&self, host: &str) -> HostAddresses {
+        let mut addresses = self
+            .declared_addresses(host)
+            .unwrap_or_else(|_| HostAddresses {
+                host: host.to_owned(),
+                ..HostAddresses::default()
+            });
+        if !addresses.has_cluster_address()
+            && let Some(observed) = lock(&self.variables.observed).get(host)
+        {
+            addresses.ip = observed.current.map(|ip| ip.to_string());
+            addresses.of_node = observed.of_node.map(|ip| ip.to_string());
+        }
+        addresses
+    }
+
+    /// # Errors
+    /// An address of a host that runs etcd or the control plane can't be rendered.
+    pub fn check_addresses(&self) -> Result<(), StepFailure> {
+        let mut servers = groups::servers(self).into_iter();
+        servers.try_for_each(|host| self.declared_addresses(&host).map(drop))
+    }
+
+    /// What is unknown now stays as it was last seen: a replacement deletes the Node while its address is still needed.
+    pub(crate) fn record_address(&self, host: &str, new: ObservedAddress) {
+        let mut observed = lock(&self.variables.observed);
+        let known = observed.entry(host.to_owned()).or_default();
+        known.current = new.current.or(known.current);
+        known.of_node = new.of_node.or(known.of_node);
+    }
+}
