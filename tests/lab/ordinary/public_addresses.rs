@@ -55,3 +55,28 @@ fn a_member_is_found_without_its_address_in_the_inventory() {
     lab.sh("node2", "systemctl start etcd");
     assert_healthy(&cluster, "a refusal");
 }
+
+#[test]
+#[ignore = "make test-full"]
+fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
+    let mut cluster = start_cloud_cluster("publicreplace");
+    let status = cluster.0.succeed(&["status"]).text();
+    assert!(!status.contains("external load balancer"), "{status}");
+
+    for host in ["node1", "node4"] {
+        cluster.0.start_newer_machine(host);
+        add_public_address(&cluster.0, host);
+        cluster
+            .0
+            .succeed(&["replace-node", host, "--yes", "--accept-new-host-key", host]);
+    }
+    assert_healthy(&cluster, "two replacements");
+
+    cluster
+        .0
+        .succeed(&["remove-node", "node3", "--yes", "--without-backup"]);
+    let members = cluster.0.etcdctl("node2", &["member", "list"]);
+    assert_eq!(members.lines().count(), 2, "{members}");
+    let balancer = cluster.0.sh("node5", "cat /etc/nginx/nginx.conf");
+    assert!(!balancer.contains(&format!("{PRIVATE}13")), "{balancer}");
+}

@@ -23,6 +23,7 @@ use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::groups;
 use kopsrun_operations::engine::groups::etcd_hosts;
 use kopsrun_operations::engine::host_addresses::HostAddresses;
+use kopsrun_operations::facts::addresses;
 use kopsrun_operations::facts::etcd::host_members::identify_member;
 use kopsrun_operations::facts::node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,7 +215,8 @@ impl NodeProber {
             .node
             .as_ref()
             .is_some_and(|node| ready(node) == "True");
-        let member = self.member(watched, etcd);
+        let known_member = self.member(watched, etcd);
+        let member = known_member.flatten();
         let glance = async {
             match &remote {
                 None => (SshStatus::Unasked, ssh::HostReadings::default()),
@@ -269,7 +271,7 @@ impl NodeProber {
             });
         }
         let mut observation = self.observation(watched, ssh, member);
-        if etcd.is_none() && self.has_member(watched) {
+        if known_member.is_none() {
             // Nobody knows, so it counts as one that is needed.
             observation.member = Some(true);
         }
@@ -297,23 +299,19 @@ impl NodeProber {
         host.is_some_and(|host| etcd_hosts(&self.site).contains(host))
     }
 
-    /// The member on the node's machine, as the others see it.
+    /// The member on the node's machine, as the others see it. The outer `None`: it is unknown whether it has one, and which.
     fn member<'a>(
         &self,
         watched: &WatchedNode,
         etcd: Option<&'a ClusterView>,
-    ) -> Option<&'a Member> {
-        let host = watched
-            .host
-            .as_deref()
-            .filter(|_| self.has_member(watched))?;
-        let view = etcd?;
-        identify_member(&self.site, view, host).unwrap_or_else(|_| {
-            // The policy must not take an unknown member for none, so it counts as one that the quorum needs.
-            view.members
-                .iter()
-                .find(|seen| seen.healthy() && !seen.member.learner)
-        })
+    ) -> Option<Option<&'a Member>> {
+        let Some(host) = watched.host.as_deref().filter(|_| self.has_member(watched)) else {
+            return Some(None);
+        };
+        if let Some(node) = &watched.node {
+            addresses::note_node(&self.site, host, node);
+        }
+        identify_member(&self.site, etcd?, host).ok()
     }
 
     fn observation(

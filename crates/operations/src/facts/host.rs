@@ -1,8 +1,10 @@
 //! Single facts of a host that several operations ask for.
 
 use crate::engine::StepFailure;
+use ipnet::IpNet;
 use kopsrun_cluster::RemoteHost;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 /// Has the hash of the settings with which kopsrun has installed the packages of a machine. It outlives a creation.
 pub(crate) const PREPARED: &str = "/var/lib/kopsrun/prepared";
@@ -23,13 +25,26 @@ pub(crate) async fn read_architecture(remote: &RemoteHost) -> Result<String, Ste
     Ok(remote.command(&["uname", "-m"]).await?)
 }
 
-/// The IP addresses of all interfaces, the virtual ones too.
-pub(crate) async fn list_addresses(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
+/// The IP addresses of all interfaces, the virtual ones too, each with the length of its network's prefix.
+pub(crate) async fn list_interfaces(remote: &RemoteHost) -> Result<Vec<IpNet>, StepFailure> {
     let table = remote.command(&["ip", "-o", "addr"]).await?;
-    let addresses = table
-        .lines()
-        .filter_map(|row| row.split_whitespace().nth(3)?.split('/').next());
-    Ok(addresses.map(str::to_owned).collect())
+    let interfaces = table.lines().filter_map(|row| {
+        let text = row.split_whitespace().nth(3)?;
+        // The address of a point-to-point link has no prefix.
+        text.parse()
+            .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
+            .ok()
+    });
+    Ok(interfaces.collect())
+}
+
+/// [`list_interfaces`] without the prefixes.
+pub(crate) async fn list_addresses(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
+    let interfaces = list_interfaces(remote).await?;
+    Ok(interfaces
+        .iter()
+        .map(|one| one.addr().to_string())
+        .collect())
 }
 
 /// The paths of the entries of a directory whose names match a shell pattern, sorted. Empty if the directory is missing.

@@ -1,5 +1,6 @@
 //! What is read from the inventory, the hosts and the cluster.
 
+pub mod addresses;
 pub(crate) mod api_requests;
 pub(crate) mod api_resources;
 pub mod api_route;

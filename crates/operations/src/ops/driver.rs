@@ -4,6 +4,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
     self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, overtaken, shown_plan,
 };
+use crate::facts::addresses;
 use crate::facts::api_route;
 use crate::facts::etcd::status;
 use crate::steps::outcome::{self, ClusterWatch, NOT_WATCHED};
@@ -26,6 +27,7 @@ async fn execute_locked<O: Operation>(
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {
     let make_plan = async {
+        addresses::observe(&cx.site, None).await;
         let observe = Box::pin(operation.observe(cx));
         let facts = observe.instrument(tracing::debug_span!("observe")).await?;
         let mut plan = operation.plan(cx, &facts)?;

@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::is_member;
 use crate::engine::host_files::files;
+use crate::facts::addresses;
 use crate::facts::certs::etcd_member_certs::{self, FileVerdict};
 use crate::facts::cluster_identity::newest;
 use crate::facts::machine::is_in_usual_directory;
@@ -52,6 +53,7 @@ pub async fn check(
     node: &str,
     set: Option<&str>,
 ) -> Result<NodeCertificateCheck, StepFailure> {
+    addresses::observe(site, None).await;
     let remote = match set {
         Some(_) => None,
         None => site.host(node).await.ok(),

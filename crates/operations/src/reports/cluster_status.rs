@@ -6,6 +6,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::groups::{etcd_hosts, servers};
 use crate::engine::run_identity::RunIdentity;
+use crate::facts::addresses;
 use crate::facts::certs::list_certs::SOON;
 use crate::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
@@ -142,6 +143,7 @@ pub async fn with_certificates(
     workers: &[String],
     limit: Duration,
 ) -> (ClusterOverview, CertificateListing) {
+    addresses::observe(site, None).await;
     let limits = ExpiryLimits::warn_within(SOON);
     let control_plane_hosts = servers(site);
     let etcd_down = Notify::new();

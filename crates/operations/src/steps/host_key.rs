@@ -3,13 +3,13 @@
 use crate::engine::cluster_site::LinkFailure;
 use crate::engine::variables::KOPSRUN_HOST_KEY;
 use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::facts::addresses;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_connection::{HostKeyVerdict, LinkError};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// Of the inventory: the fingerprint that the new machine must have.
 const COMPARE: &str =
     "compare it on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub";
 
@@ -94,7 +94,7 @@ impl UnconfirmedKey {
     }
 }
 
-/// Connects to the new machine of `host`.
+/// Connects to the new machine of `host`, and learns its address in the cluster.
 ///
 /// # Errors
 /// Its key is revoked, isn't the one that `consent` names, or the operator doesn't confirm it.
@@ -117,20 +117,23 @@ pub(crate) async fn enter(
         let target = (cx.site.target)(host)?;
         cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
-    let entered = cx.site.host(host).await;
+    let mut entered = cx.site.host(host).await;
     let is_about_key = |error: &LinkError| {
         matches!(
             error,
             LinkError::HostKeyChanged { .. } | LinkError::UnknownHostKey { .. }
         )
     };
-    if !matches!(&entered, Err(LinkFailure::Link(error)) if is_about_key(error)) {
-        return Ok((entered, None));
+    let mut unconfirmed = None;
+    if matches!(&entered, Err(LinkFailure::Link(error)) if is_about_key(error)) {
+        unconfirmed = confirm(cx, host, consent).await?;
+        if unconfirmed.is_none() {
+            entered = cx.site.host(host).await;
+        }
     }
-    Ok(match confirm(cx, host, consent).await? {
-        None => (cx.site.host(host).await, None),
-        unconfirmed => (entered, unconfirmed),
-    })
+
+    addresses::observe(&cx.site, Some(host)).await;
+    Ok((entered, unconfirmed))
 }
 
 async fn confirm(

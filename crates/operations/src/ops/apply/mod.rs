@@ -21,6 +21,7 @@ pub use compare::{ClusterDrift, DifferenceKind, HostDifference};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, RunContext, StepFailure, StepsEnd, locks};
+use crate::facts::addresses;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::configure;
@@ -108,6 +109,7 @@ impl ApplyOptions {
 pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure> {
     let spec = ClusterSpec::read(site)?;
     if let ClusterPresence::Exists { .. } = create::find_cluster(site).await? {
+        addresses::observe(site, None).await;
         let options = ApplyOptions {
             renew_within: RENEW_WITHIN,
             ..ApplyOptions::default()

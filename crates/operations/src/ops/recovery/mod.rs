@@ -13,6 +13,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::intents::read_intent;
 use crate::engine::run_identity::RunIdentity;
+use crate::facts::addresses;
 use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum;
 use crate::facts::etcd::member_host::{self, RestoreHost};
@@ -113,6 +114,7 @@ pub(crate) async fn assess(
     site: &ClusterSite,
     fenced: &[String],
 ) -> Result<RecoveryPlan, StepFailure> {
+    addresses::observe(site, None).await;
     let (remotes, mut closed) = etcd::connect_hosts(site, groups::list_group(site)?).await;
     let mut plan = RecoveryPlan::default();
     plan.problems
