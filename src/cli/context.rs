@@ -18,6 +18,7 @@ use crate::language::value::Value;
 use crate::language::vault::VaultKeyring;
 use crate::language::yaml::{DuplicateKeyPolicy, to_nice_yaml};
 use crate::operations::engine::cluster_site::JobDirectory;
+use crate::operations::engine::groups;
 use crate::output::color::AnsiPainter;
 use crate::output::report::ReportText;
 use crate::output::result_text::escape_control;
@@ -200,12 +201,15 @@ impl CommandContext {
 
     /// The inventory that was named; without a name, that of the settings, else the first of the usual ones.
     pub(crate) fn inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
-        self.read_inventory(hosts, &self.sources(hosts)?, BrokenSourcePolicy::Fails)
+        self.read_inventory(hosts, &self.sources(hosts)?, BrokenSourcePolicy::Fails, &[])
     }
 
-    /// The same with the variables of all hosts read: an operation must not stop halfway for a missing password.
+    /// The same as operations see it: with kubespray's derived groups, and with the variables of all hosts read, so that an operation
+    /// doesn't stop halfway for a missing password.
     pub(crate) fn whole_inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
-        let inventory = self.inventory(hosts)?;
+        let sources = self.sources(hosts)?;
+        let inventory =
+            self.read_inventory(hosts, &sources, BrokenSourcePolicy::Fails, groups::DERIVED)?;
         inventory.read_var_files()?;
         warnings::show_of_var_files(&inventory, self);
         Ok(inventory)
@@ -222,7 +226,7 @@ impl CommandContext {
         } else {
             BrokenSourcePolicy::Warns
         };
-        let inventory = self.read_inventory(hosts, &sources, broken);
+        let inventory = self.read_inventory(hosts, &sources, broken, &[]);
         let inventory = inventory.map_err(|failure| CliFailure {
             // The code of ansible-playbook for sources that may not be broken.
             kind: ExitKind::Error,
@@ -244,6 +248,7 @@ impl CommandContext {
         hosts: &HostArgs,
         sources: &[PathBuf],
         broken: BrokenSourcePolicy,
+        derived_groups: &'static [(&'static str, &'static [&'static str])],
     ) -> Result<Arc<Inventory>, CliFailure> {
         let settings = inventory::InventorySettings {
             vault: self.unlock(&hosts.secrets)?,
@@ -258,6 +263,7 @@ impl CommandContext {
             ),
             precedence: self.group_precedence(),
             broken,
+            derived_groups,
             program: (!self.only_reads).then(|| run_programs::runner(self)),
         };
         let inventory = Arc::new(Inventory::load_with(sources, settings)?);

@@ -7,6 +7,7 @@ use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
+use super::warnings;
 use crate::backup::{DecryptionKeys, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
 use crate::cluster_actions::ClusterActions;
@@ -174,11 +175,15 @@ impl OperationArgs {
     pub(crate) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         // They make a play 4 % faster. An operation mostly waits, and would need 30 MB more.
         host::avoid_huge_pages();
-        self.site_of(
-            context.whole_inventory(&self.hosts)?,
-            self.cluster(context)?,
-            context,
-        )
+        let inventory = context.whole_inventory(&self.hosts)?;
+        for path in inventory.list_unused_group_vars() {
+            let text = format!(
+                "{} is ignored: the inventory has no group of that name",
+                path.display()
+            );
+            warnings::show(&text, context);
+        }
+        self.site_of(inventory, self.cluster(context)?, context)
     }
 
     /// For commands that would report success, or make a key, without a single host.

@@ -20,6 +20,7 @@ mod inventory_vault;
 mod layers;
 mod losses;
 mod names;
+mod ordinary_inventories;
 mod packaging;
 mod play;
 mod play_flow;

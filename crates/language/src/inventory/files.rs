@@ -51,6 +51,31 @@ impl VarFiles {
         self.read_once("host_vars", name)
     }
 
+    /// Returns the files and directories in `group_vars/` that would be read for a group which doesn't exist, sorted.
+    pub fn list_unused_groups(&self, is_group: &dyn Fn(&str) -> bool) -> Vec<PathBuf> {
+        let is_unused = |path: &PathBuf| {
+            let name = if self.settings.has_yaml_extension(path) {
+                path.file_stem()
+            } else if path.extension().is_none() {
+                path.file_name()
+            } else {
+                None
+            };
+            let name = name.and_then(|name| name.to_str());
+            name.is_some_and(|name| {
+                !name.starts_with('.') && !name.ends_with('~') && !is_group(name)
+            })
+        };
+
+        let entries = std::fs::read_dir(self.dir.join("group_vars"))
+            .into_iter()
+            .flatten();
+        let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.retain(is_unused);
+        paths.sort();
+        paths
+    }
+
     /// The warnings about files that were read since the last call.
     pub fn take_warnings(&self) -> Vec<Diagnostic> {
         std::mem::take(&mut self.lock().warnings)

@@ -28,7 +28,7 @@ use precedence::GroupVarsPlace;
 pub use precedence::GroupVarsSource;
 use reader::SourceReader;
 pub use settings::{BrokenSourcePolicy, InventorySettings, RunProgram, SYSTEM_INVENTORY};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
@@ -123,8 +123,40 @@ impl Inventory {
                 inventory.beside_sources.push(files);
             }
         }
+        inventory.derive_groups();
         inventory.refresh()?;
         Ok(inventory)
+    }
+
+    fn derive_groups(&mut self) {
+        for (group, sources) in self.settings.derived_groups {
+            let known = self.graph.members(group).unwrap_or_default();
+            let known: HashSet<HostName> = known.into_iter().collect();
+            let sources = sources
+                .iter()
+                .filter_map(|source| self.graph.members(source));
+            let mut hosts: Vec<HostName> = sources.flatten().collect();
+            hosts.retain(|host| !known.contains(host));
+            if hosts.is_empty() {
+                continue;
+            }
+
+            self.graph.add_group(group);
+            for host in hosts {
+                if let Some(place) = self.host_place(&host).cloned() {
+                    self.graph.add_host(&host, group, &place);
+                }
+            }
+            self.graph.reconcile();
+        }
+    }
+
+    /// Returns the entries of `group_vars/` beside the sources that are named after no group. Their variables reach no host.
+    pub fn list_unused_group_vars(&self) -> Vec<PathBuf> {
+        let is_group = |name: &str| self.graph.groups.contains_key(name);
+        let directories = self.beside_sources.iter();
+        let unused = directories.flat_map(|files| files.list_unused_groups(&is_group));
+        unused.collect()
     }
 
     fn read_sources(

@@ -49,6 +49,8 @@ pub struct InventorySettings {
     pub ansible: Option<Arc<crate::python_modules::InstalledAnsible>>,
     /// `enable_plugins`. Built-in formats are read whether it names them or not.
     pub enabled_plugins: Vec<String>,
+    /// Groups that are made if need be, in order, each with the groups whose hosts it gets. Like `group_by`, this leaves the depths alone.
+    pub derived_groups: &'static [(&'static str, &'static [&'static str])],
 }
 
 impl Default for InventorySettings {
@@ -69,6 +71,7 @@ impl Default for InventorySettings {
             program: None,
             ansible: None,
             enabled_plugins: Vec::new(),
+            derived_groups: &[],
         }
     }
 }

@@ -10,6 +10,19 @@ pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master
 /// The same for nodes that take pods.
 pub(crate) const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
 
+/// The groups that kubespray's playbooks make while they run (its role `dynamic_groups`), each with the groups whose hosts it gets. Its
+/// sample inventory has nearly all settings in `group_vars/k8s_cluster`, and no such group.
+pub const DERIVED: &[(&str, &[&str])] = &[
+    ("kube_control_plane", &["kube_master", "kube-master"]),
+    ("kube_node", &["kube-node"]),
+    ("calico_rr", &["calico-rr"]),
+    ("no_floating", &["no-floating"]),
+    (
+        "k8s_cluster",
+        &["kube_control_plane", "kube_node", "calico_rr"],
+    ),
+];
+
 /// Hosts of the control plane, as the inventory has them.
 pub fn control_plane_hosts(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, &PLANES)

@@ -1,0 +1,49 @@
+//! Inventories and options as people have them. Nothing is connected to: hosts are this machine.
+
+use crate::wrong_inputs::{WrongInput, case};
+
+/// In the form of kubespray's sample: no group `k8s_cluster`, and the settings in its `group_vars`.
+const HOSTS: &str = "\
+[kube_control_plane]
+node1 ansible_connection=local
+
+[etcd:children]
+kube_control_plane
+
+[kube_node]
+node2 ansible_connection=local
+";
+
+fn sample(settings: &str) -> WrongInput {
+    case(&[
+        ("mycluster/inventory.ini", HOSTS),
+        ("mycluster/group_vars/k8s_cluster/k8s-cluster.yml", settings),
+    ])
+}
+
+fn with_sample<'a>(words: &[&'a str]) -> Vec<&'a str> {
+    [words, &["-i", "mycluster/inventory.ini"]].concat()
+}
+
+#[test]
+fn operations_read_the_variables_of_the_group_that_kubespray_derives() {
+    sample("kube_version: latest\n")
+        .kopsrun(&with_sample(&["apply", "--plan"]))
+        .says(5, &["`kube_version` in the inventory is \"latest\""]);
+}
+
+#[test]
+fn group_variables_of_no_group_are_named() {
+    let ran = sample("kube_version: latest\n")
+        .add("mycluster/group_vars/k8s_clustr.yml", "a: 1\n")
+        .kopsrun(&with_sample(&["apply", "--plan"]));
+    assert!(ran.text.contains("k8s_clustr.yml"), "{}", ran.text);
+    assert!(!ran.text.contains("group_vars/k8s_cluster"), "{}", ran.text);
+}
+
+#[test]
+fn an_address_that_cannot_be_rendered_is_not_taken_for_unset() {
+    sample("ip: '{{ private_address }}'\n")
+        .kopsrun(&with_sample(&["remove-node", "node1", "--yes"]))
+        .says(4, &["node1: the variable ip can't be rendered"]);
+}
