@@ -9,6 +9,7 @@
 pub(crate) mod ansible_argv;
 mod ansible_release;
 pub(crate) mod backup_stores;
+mod child_options;
 pub(crate) mod command_line;
 pub(crate) mod config;
 pub(crate) mod confine;

@@ -2,6 +2,7 @@
 
 use super::backup_stores;
 use super::block_on;
+use super::child_options::{ChildOptions, OptionWords};
 use super::connection_pool;
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -93,36 +94,43 @@ impl OperationArgs {
         }
     }
 
-    /// The same once more, for another process: words with absolute paths.
-    pub(crate) fn words(&self, context: &CommandContext) -> Vec<String> {
-        let mut words = Vec::new();
-        let mut path = |name: &str, path: &Path| {
-            words.push(format!("{name}={}", context.path(path).display()));
-        };
-        for source in &self.hosts.inventory {
-            path("--inventory", source);
-        }
-        let files = [
-            ("--backups-dir", &self.backups_dir),
-            ("--passphrase-file", &self.passphrase_file),
-            ("--private-key", &self.connection.private_key),
-            ("--kubeconfig", &self.kubeconfig),
-            ("--steps", &self.steps),
-        ];
-        for (name, file) in files {
-            if let Some(file) = file {
-                path(name, file);
-            }
-        }
-        for file in &self.identities {
-            path("--identity", file);
-        }
-        if let Some(user) = &self.connection.user {
-            words.push(format!("--user={user}"));
-        }
-        let stores = self.stores.iter();
-        words.extend(stores.map(|store| format!("--store={store}")));
-        words
+    /// The same options for another process, with absolute paths.
+    ///
+    /// # Errors
+    /// An option asks for a password on the terminal, which that process doesn't have.
+    pub(crate) fn for_child(&self, context: &CommandContext) -> Result<ChildOptions, CliFailure> {
+        // No `..` here or below: the compiler then asks what a child does with each new option.
+        let Self {
+            hosts,
+            escalation,
+            connection,
+            // The child gets the directory of records by its environment.
+            records: _,
+            steps,
+            backups_dir,
+            stores,
+            kubeconfig,
+            identities,
+            passphrase_file,
+            shown_plan: _,
+        } = self;
+
+        let mut own = OptionWords::new(context);
+        own.add_paths("--backups-dir", backups_dir);
+        own.add_paths("--passphrase-file", passphrase_file);
+        own.add_paths("--kubeconfig", kubeconfig);
+        own.add_paths("--steps", steps);
+        own.add_paths("--identity", identities);
+        own.add_values("--store", stores);
+
+        let mut login = OptionWords::new(context);
+        login.add_hosts(hosts)?;
+        login.add_connection(connection)?;
+        login.add_escalation(escalation)?;
+        Ok(ChildOptions {
+            for_operations: [login.words.clone(), own.words].concat(),
+            for_plays: login.words,
+        })
     }
 
     /// What opens encrypted sets.

@@ -18,21 +18,21 @@ pub(crate) fn commands(
             format!("kopsrun can't find its own executable: {error}"),
         )
     })?;
-    let (shared, directory) = (operation.words(context), context.directory.clone());
+    let shared = operation.for_child(context)?;
+    let directory = context.directory.clone();
     let runs = super::run_record::root(&operation.records, context);
     Ok(Arc::new(move |words: &[String]| {
-        // Plays take no settings of backups, and what is gone on with has its own.
-        let verb = words.first().map_or("", String::as_str);
-        let is_play = ["play", "exec", "facts"].contains(&verb);
-        let of_play = ["--inventory", "--user", "--private-key"];
-        let fits = |word: &&String| !is_play || of_play.iter().any(|name| word.starts_with(name));
+        let shared = match words.first().map(String::as_str) {
+            Some("play" | "exec" | "facts") => &shared.for_plays,
+            _ => &shared.for_operations,
+        };
         let mut command = Command::new(&program);
         // What follows `--` belongs to the command that `exec` runs.
         let end = words.iter().position(|word| word == "--");
         let (options, rest) = words.split_at(end.unwrap_or(words.len()));
         command
             .args(options)
-            .args(shared.iter().filter(fits))
+            .args(shared)
             .args(rest)
             .env("KOPSRUN_RUNS", &runs)
             .env_remove("KOPSRUN_OUTPUT")

@@ -47,3 +47,38 @@ fn an_address_that_cannot_be_rendered_is_not_taken_for_unset() {
         .kopsrun(&with_sample(&["remove-node", "node1", "--yes"]))
         .says(4, &["node1: the variable ip can't be rendered"]);
 }
+
+const ADD_JOB: [&str; 6] = [
+    "backup",
+    "schedule",
+    "add",
+    "nightly",
+    "--every=6h",
+    "--print=systemd",
+];
+
+#[test]
+fn a_scheduled_job_keeps_the_options_for_the_login() {
+    let case = sample("").add("vault-password", "secret\n");
+    let login = [
+        "--become",
+        "--ssh-common-args=-J bastion",
+        "--vault-password-file=vault-password",
+    ];
+    case.kopsrun(&with_sample(&[&ADD_JOB[..], &login].concat()))
+        .says(0, &[]);
+    case.kopsrun(&["backup", "schedule", "list", "--output=json"])
+        .says(
+            0,
+            &[
+                "\"--become\"",
+                "--ssh-common-args=-J bastion",
+                "/vault-password",
+            ],
+        );
+
+    case.kopsrun(&with_sample(
+        &[&ADD_JOB[..], &["--ask-become-pass"]].concat(),
+    ))
+    .says(4, &["--become-password-file"]);
+}

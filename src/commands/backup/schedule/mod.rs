@@ -166,10 +166,14 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
                 .hint("for a crontab line, add: --print cron"),
         );
     }
+    if let Some(host) = args.operation.connection.accept_new_host_key.first() {
+        return Err(CliFailure::new(ExitKind::Input, "a job can't accept new host keys")
+            .hint(format!("accept the key once, before you add the job: kopsrun status --accept-new-host-key {host}")));
+    }
+    let mut job = describe(args, context)?;
     // What is wrong with the inventory or a key is reported now, not at night.
     let stores = args.operation.site_with_hosts(context)?.stores;
     check_self_contained(&stores, context)?;
-    let mut job = describe(args, context)?;
     job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
     let [service, timer, _] = unit_names(&job.name);
     let has_timer = install::unit_path(&timer).exists();
@@ -406,13 +410,10 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
         .iter()
         .filter_map(|(name, count)| Some(format!("{name}={}", (*count)?)))
         .collect();
+    let shared = args.operation.for_child(context)?.for_operations;
     let words = |verb: &str, more: &[String]| -> Vec<String> {
         let own = ["backup".to_owned(), verb.to_owned()];
-        own.iter()
-            .chain(&args.operation.words(context))
-            .chain(more)
-            .cloned()
-            .collect()
+        own.iter().chain(&shared).chain(more).cloned().collect()
     };
     Ok(ScheduledJob {
         name: args.name.clone(),

@@ -6,11 +6,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// Options whose value is a file that the job reads.
-const FILES: [&str; 4] = [
+const FILES: [&str; 7] = [
     "--inventory=",
     "--private-key=",
     "--identity=",
     "--passphrase-file=",
+    "--vault-password-file=",
+    "--become-password-file=",
+    "--connection-password-file=",
 ];
 
 /// What the manifest needs beside the job.
@@ -36,7 +39,8 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     let words = job.create.iter().chain(job.drill.iter().flatten());
     let named = words.filter_map(|word| {
         let path = FILES.iter().find_map(|option| word.strip_prefix(option));
-        path.map(PathBuf::from)
+        let of_vault = || Some(word.strip_prefix("--vault-id=")?.split_once('@')?.1);
+        path.or_else(of_vault).map(PathBuf::from)
     });
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
     for path in named.chain(pod.files.iter().cloned()) {
