@@ -82,3 +82,19 @@ fn a_scheduled_job_keeps_the_options_for_the_login() {
     ))
     .says(4, &["--become-password-file"]);
 }
+
+#[test]
+fn a_job_on_a_control_plane_node_may_use_sudo() {
+    let local = sample("").kopsrun(&with_sample(&ADD_JOB));
+    assert!(
+        !local
+            .says(0, &["ExecStart"])
+            .text
+            .contains("NoNewPrivileges")
+    );
+
+    sample("ansible_host: 192.0.2.1\n")
+        .add("mycluster/inventory.ini", &HOSTS.replace("=local", "=ssh"))
+        .kopsrun(&with_sample(&ADD_JOB))
+        .says(0, &["NoNewPrivileges=true"]);
+}

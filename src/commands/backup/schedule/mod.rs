@@ -10,6 +10,7 @@ use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::connection::ConnectionMethod;
 use crate::operations::engine::cluster_site::JobDirectory;
 use crate::operations::tools::backup::schedule::{
     self, CalendarTiming, JobAccount, PodOptions, ScheduledJob, SystemdUnit, UNITS, cronjob,
@@ -172,7 +173,8 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     }
     let mut job = describe(args, context)?;
     // What is wrong with the inventory or a key is reported now, not at night.
-    let stores = args.operation.site_with_hosts(context)?.stores;
+    let site = args.operation.site_with_hosts(context)?;
+    let stores = site.stores.clone();
     check_self_contained(&stores, context)?;
     job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
     let [service, timer, _] = unit_names(&job.name);
@@ -206,6 +208,10 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         user: &host::users::user_by_id(id).map_or_else(|| id.to_string(), |user| user.name),
         home: &state_directory(context)?,
         state_home: context.variable("XDG_STATE_HOME"),
+        is_on_cluster_host: site.inventory.hosts().iter().any(|host| {
+            (site.target)(host)
+                .is_ok_and(|target| matches!(target.connection, ConnectionMethod::Local))
+        }),
     };
     let units = schedule::units(&job, &program, &account, &writable);
     match args.print {

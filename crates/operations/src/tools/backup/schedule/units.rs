@@ -6,12 +6,18 @@ use std::path::{Path, PathBuf};
 /// Where the units are installed.
 pub const UNITS: &str = "/etc/systemd/system";
 
+const SANDBOX: &str = "NoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\nProtectKernelTunables=true\nProtectKernelModules=true\n\
+    ProtectControlGroups=true\nLockPersonality=true\nRestrictRealtime=true\nRestrictSUIDSGID=true\n\
+    RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK\n";
+
 /// Whose job it is. It runs with that user's keys and backup sets.
 pub struct JobAccount<'a> {
     pub user: &'a str,
     pub home: &'a Path,
     /// The user's `XDG_STATE_HOME`.
     pub state_home: Option<&'a str>,
+    /// The controller is itself a host of the cluster. The job then needs sudo and `/var/lib`, which the unit's sandbox would forbid.
+    pub is_on_cluster_host: bool,
 }
 
 /// A file of systemd.
@@ -48,14 +54,17 @@ pub fn units(
         .iter()
         .map(|path| format!("ReadWritePaths={}\n", word(&format!("-{}", path.display()))))
         .collect();
+    let sandbox = if account.is_on_cluster_host {
+        "# No sandbox: the job reads etcd and runs its drill on this machine.\n".to_owned()
+    } else {
+        format!("{SANDBOX}{writable}")
+    };
     let service = |options: &str| {
         format!(
             "# Written by kopsrun backup schedule add. To remove it: kopsrun backup schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: scheduled backup {job}\nWants=network-online.target\nAfter=network-online.target\n\n\
          [Service]\nType=oneshot\nUser={user}\nExecStart={program} backup schedule run {job}{options}\nEnvironment={home}{state}\nWorkingDirectory={directory}\n\
-         UMask=0077\nTimeoutStartSec=6h\nNice=10\nNoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\n\
-         ProtectKernelTunables=true\nProtectKernelModules=true\nProtectControlGroups=true\nLockPersonality=true\n\
-         RestrictRealtime=true\nRestrictSUIDSGID=true\nRestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK\n{writable}",
+         UMask=0077\nTimeoutStartSec=6h\nNice=10\n{sandbox}",
             job = job.name,
             program = word(&program.display().to_string()),
             user = account.user.replace('%', "%%"),
@@ -121,6 +130,7 @@ mod tests {
             user: "ops",
             home: Path::new("/home/ops"),
             state_home: Some("/srv/state"),
+            is_on_cluster_host: false,
         };
         let [service, timer, _] = units(&job, program, &account, &["/var/$x".into()]);
         assert!(service.text.contains("\nUser=ops\n"));
