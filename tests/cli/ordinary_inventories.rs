@@ -98,3 +98,20 @@ fn a_job_on_a_control_plane_node_may_use_sudo() {
         .kopsrun(&with_sample(&ADD_JOB))
         .says(0, &["NoNewPrivileges=true"]);
 }
+
+#[test]
+fn jobs_are_selected_by_inventory_and_a_broken_one_hides_no_other() {
+    let case = sample("").add(".local/state/kopsrun/schedules/broken.json", "{");
+    case.kopsrun(&["backup", "schedule", "remove", "broken"])
+        .says(0, &[]);
+    case.kopsrun(&with_sample(&ADD_JOB)).says(0, &[]);
+    let case = case.add(".local/state/kopsrun/schedules/broken.json", "{");
+    case.kopsrun(&["backup", "schedule", "list"])
+        .says(4, &["nightly", "schedule remove broken"]);
+
+    let remove = ["backup", "schedule", "remove", "nightly"];
+    case.kopsrun(&[&remove[..], &["-i", "inventory.yml"]].concat())
+        .says(4, &["another inventory"]);
+    case.kopsrun(&with_sample(&remove))
+        .says(0, &["was removed"]);
+}

@@ -24,6 +24,7 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
         installed.clone()
     };
     let job = find_job(&jobs, name)?;
+    args.cluster.check(&job, context)?;
     if args.spread {
         let delay = rand::random_range(0..=job.timing.jitter);
         std::thread::sleep(Duration::from_secs(delay));

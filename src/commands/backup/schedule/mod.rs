@@ -115,7 +115,38 @@ enum PrintFormat {
 
 /// List the jobs and their last results
 #[derive(Debug, Args)]
-struct ListSchedulesArgs {}
+struct ListSchedulesArgs {
+    #[command(flatten)]
+    cluster: JobFilterArgs,
+}
+
+/// People type `-i` after every command. A job has its own inventory, so here the option selects.
+#[derive(Debug, Args)]
+struct JobFilterArgs {
+    /// Only jobs of this inventory
+    #[arg(short, long, value_name = "PATH")]
+    inventory: Vec<PathBuf>,
+}
+
+impl JobFilterArgs {
+    fn selects(&self, job: &ScheduledJob, context: &CommandContext) -> bool {
+        let paths: Vec<PathBuf> = self
+            .inventory
+            .iter()
+            .map(|path| context.path(path))
+            .collect();
+        paths.is_empty() || job.is_for_inventory(paths.iter().map(PathBuf::as_path))
+    }
+
+    fn check(&self, job: &ScheduledJob, context: &CommandContext) -> Result<(), CliFailure> {
+        if self.selects(job, context) {
+            return Ok(());
+        }
+        let message = format!("the job {} is for another inventory", job.name);
+        Err(CliFailure::new(ExitKind::Input, message)
+            .hint("list the jobs: kopsrun backup schedule list"))
+    }
+}
 
 /// Run a job now, as its timer does
 #[derive(Debug, Args)]
@@ -128,6 +159,8 @@ struct RunScheduleArgs {
     /// Run the job that `backup schedule add` is trying
     #[arg(long, hide = true)]
     trial: bool,
+    #[command(flatten)]
+    cluster: JobFilterArgs,
 }
 
 /// Remove a job and its units, but keep its backup sets
@@ -135,21 +168,23 @@ struct RunScheduleArgs {
 #[command(after_help = "Examples:\n  kopsrun backup schedule remove etcd-backup")]
 struct RemoveScheduleArgs {
     name: String,
+    #[command(flatten)]
+    cluster: JobFilterArgs,
 }
 
 pub(super) fn run(args: &ScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let has_own_jobs = context
         .schedules()
-        .list()
+        .list_names()
         .is_ok_and(|jobs| !jobs.is_empty());
     if matches!(args.verb, ScheduleCommand::Add(_)) || !has_own_jobs {
         install::leave_sudo(context)?;
     }
     match &args.verb {
         ScheduleCommand::Add(args) => add(args, context),
-        ScheduleCommand::List(_) => list(context),
+        ScheduleCommand::List(args) => list(args, context),
         ScheduleCommand::Run(args) => job::run(args, context),
-        ScheduleCommand::Remove(args) => remove(&args.name, context),
+        ScheduleCommand::Remove(args) => remove(args, context),
     }
 }
 
@@ -434,16 +469,33 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
     })
 }
 
-fn list(context: &CommandContext) -> Result<u8, CliFailure> {
+fn list(args: &ListSchedulesArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = context.schedules();
-    let all = jobs.list().map_err(|why| unreadable_job(&why, "NAME"))?;
+    let mut all = Vec::new();
+    let mut unreadable = None;
+    for name in jobs.list_names().map_err(CliFailure::internal)? {
+        match jobs.read(&name) {
+            Ok(job) => all.push(job),
+            Err(why) => unreadable = unreadable.or(Some(unreadable_job(&why, &name))),
+        }
+    }
+    all.retain(|job| args.cluster.selects(job, context));
+
+    if !all.is_empty() || unreadable.is_none() {
+        print_jobs(&all, context)?;
+    }
+    unreadable.map_or(Ok(0), Err)
+}
+
+fn print_jobs(all: &[ScheduledJob], context: &CommandContext) -> Result<(), CliFailure> {
+    let jobs = context.schedules();
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = all
             .iter()
             .map(|job| serde_json::json!({ "job": job, "history": jobs.history(&job.name) }))
             .collect();
         context.print_json(&rows.into())?;
-        return Ok(0);
+        return Ok(());
     }
     let mut table = TextTable::new([
         "JOB", "SCHEDULE", "LAST SET", "TAKEN", "VERIFIED", "FAILURES",
@@ -454,7 +506,7 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
             |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
         )
     };
-    for job in &all {
+    for job in all {
         let history = jobs.history(&job.name);
         table.row([
             job.name.clone(),
@@ -470,14 +522,18 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     } else {
         table.text()
     })?;
-    for job in &all {
+    for job in all {
         context.print(&format!("{}\n", jobs.read_overview(job).describe()))?;
     }
-    Ok(0)
+    Ok(())
 }
 
-fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
+fn remove(args: &RemoveScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let name = &args.name;
     let jobs = context.schedules();
+    if let Some(Ok(job)) = read_job(&jobs, name) {
+        args.cluster.check(&job, context)?;
+    }
     // A job whose file can't be read is removed too: that is the way out.
     if read_job(&jobs, name).is_none() && read_job(&jobs.trials(), name).is_none() {
         return Err(missing_job(name));

@@ -49,6 +49,14 @@ pub struct ScheduledJob {
 }
 
 impl ScheduledJob {
+    /// Returns whether the job backs up the cluster of one of these inventories.
+    pub fn is_for_inventory<'a>(&self, paths: impl IntoIterator<Item = &'a Path>) -> bool {
+        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let own: Vec<PathBuf> = self.inventories().iter().map(|path| real(path)).collect();
+        let mut paths = paths.into_iter().map(real);
+        paths.any(|path| own.iter().any(|own| path.starts_with(own)))
+    }
+
     /// What names its cluster: inventories, or the directory whose settings name one.
     fn inventories(&self) -> Vec<PathBuf> {
         let words = self.create.iter();
@@ -145,19 +153,27 @@ impl JobDirectory {
 
     /// All jobs by name.
     pub fn list(&self) -> io::Result<Vec<ScheduledJob>> {
+        self.list_names()?
+            .iter()
+            .map(|name| self.read(name))
+            .collect()
+    }
+
+    /// The names of all jobs, sorted, also of those whose files can't be read.
+    pub fn list_names(&self) -> io::Result<Vec<String>> {
         let entries = match fs::read_dir(&self.0) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
-        let mut jobs = Vec::new();
+        let mut names = Vec::new();
         for entry in entries {
             let name = entry?.file_name().to_string_lossy().into_owned();
             if let Some(name) = name.strip_suffix(".json").filter(|n| Self::valid(n)) {
-                jobs.push(self.read(name)?);
+                names.push(name.to_owned());
             }
         }
-        jobs.sort_by(|a: &ScheduledJob, b| a.name.cmp(&b.name));
-        Ok(jobs)
+        names.sort();
+        Ok(names)
     }
 
     pub fn history(&self, name: &str) -> JobHistory {

@@ -58,15 +58,8 @@ impl JobDirectory {
 
     /// The jobs of the cluster with these inventories: paths, separated by commas.
     pub fn list_for_cluster(&self, inventories: &str) -> std::io::Result<Vec<JobOverview>> {
-        let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let is_of_cluster = |job: &&ScheduledJob| {
-            let mut ours = inventories.split(',').map(|path| real(Path::new(path)));
-            ours.any(|path| {
-                job.inventories()
-                    .iter()
-                    .any(|own| path.starts_with(real(own)))
-            })
-        };
+        let is_of_cluster =
+            |job: &&ScheduledJob| job.is_for_inventory(inventories.split(',').map(Path::new));
         let jobs = self.list()?;
         let jobs = jobs.iter().filter(is_of_cluster);
         Ok(jobs.map(|job| self.read_overview(job)).collect())
