@@ -234,10 +234,17 @@ impl ScriptLines {
         while let Some(end) = self.text.iter().position(|b| *b == b'\n') {
             let rest = self.text.split_off(end + 1);
             let line = std::mem::replace(&mut self.text, rest);
-            match String::from_utf8_lossy(&line).trim_end().strip_prefix(MARK) {
-                Some(line) => found.push(line.to_owned()),
-                None if self.noise.len() < MOST_NOISE => self.noise.extend_from_slice(&line),
-                None => {}
+            // A `.bashrc` may print something without a final newline, so the mark needn't begin its line.
+            let text = String::from_utf8_lossy(&line);
+            let noise = match text.split_once(MARK) {
+                Some((noise, own)) => {
+                    found.push(own.trim_end().to_owned());
+                    noise
+                }
+                None => &text,
+            };
+            if self.noise.len() < MOST_NOISE {
+                self.noise.extend_from_slice(noise.as_bytes());
             }
         }
         found

@@ -271,3 +271,11 @@ fn only_plain_folders_come_back_into_the_script() {
         assert!(!is_plain(bad), "{bad}");
     }
 }
+
+#[test]
+fn a_line_of_the_script_is_found_behind_a_greeting_without_a_newline() {
+    let mut lines = ScriptLines::default();
+    let found = lines.push(b"Welcome!kopsrun-boot need x86_64 p /tmp\n");
+    assert_eq!(found, ["need x86_64 p /tmp"]);
+    assert_eq!(lines.noise(), "Welcome!");
+}
