@@ -191,7 +191,9 @@ impl OperationArgs {
             );
             warnings::show(&text, context);
         }
-        self.site_of(inventory, self.cluster(context)?, context)
+        let site = self.site_of(inventory, self.cluster(context)?, context)?;
+        warn_of_unchecked_host_keys(&site, context);
+        Ok(site)
     }
 
     /// For commands that would report success, or make a key, without a single host.
@@ -314,6 +316,31 @@ impl OperationArgs {
             &context.sources(&self.hosts)?,
         ))
     }
+}
+
+/// kubespray's own ansible.cfg turns the check off, and operations send the cluster's keys to the hosts.
+fn warn_of_unchecked_host_keys(site: &ClusterSite, context: &CommandContext) {
+    let is_unchecked = |host: &String| {
+        (site.target)(host).is_ok_and(|target| target.connection.accepts_any_host_key())
+    };
+    if !engine::groups::servers(site).iter().any(is_unchecked) {
+        return;
+    }
+
+    let advice = match &context.config.file {
+        _ if context.config.flag("HOST_KEY_CHECKING") => {
+            "remove StrictHostKeyChecking from the SSH options".to_owned()
+        }
+        Some(file) => format!(
+            "turn host_key_checking on, or run kopsrun where {} does not apply",
+            file.display()
+        ),
+        None => "unset ANSIBLE_HOST_KEY_CHECKING".to_owned(),
+    };
+    let text = format!(
+        "SSH host keys are not checked, so another machine can pose as a node. To check them, {advice}"
+    );
+    warnings::show(&text, context);
 }
 
 /// The same in a record that is open already.

@@ -73,7 +73,7 @@ fn a_scheduled_job_keeps_the_options_for_the_login() {
             &[
                 "\"--become\"",
                 "--ssh-common-args=-J bastion",
-                "/vault-password",
+                "--vault-password-file=vault-password",
             ],
         );
 
@@ -114,4 +114,15 @@ fn jobs_are_selected_by_inventory_and_a_broken_one_hides_no_other() {
         .says(4, &["another inventory"]);
     case.kopsrun(&with_sample(&remove))
         .says(0, &["was removed"]);
+}
+
+#[test]
+fn settings_that_turn_the_check_of_host_keys_off_get_a_warning() {
+    let case = sample("").add("mycluster/inventory.ini", &HOSTS.replace("=local", "=ssh"));
+    let checked = case.kopsrun(&with_sample(&ADD_JOB));
+    assert!(!checked.text.contains("host keys"), "{}", checked.text);
+
+    case.add("ansible.cfg", "[defaults]\nhost_key_checking = False\n")
+        .kopsrun(&with_sample(&ADD_JOB))
+        .says(0, &["SSH host keys are not checked", "ansible.cfg"]);
 }

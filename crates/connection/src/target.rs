@@ -26,6 +26,23 @@ pub enum ConnectionMethod {
     Program(SshProgram),
 }
 
+impl ConnectionMethod {
+    /// Returns whether our own SSH would accept any key of the host: its policy says so, or it has nowhere to remember a key that it accepts.
+    pub fn accepts_any_host_key(&self) -> bool {
+        let Self::Ssh(hops) = self else {
+            return false;
+        };
+        hops.last().map(|hop| &hop.host_key).is_some_and(|rules| {
+            let forgets = rules
+                .user_files
+                .iter()
+                .all(|file| file.as_os_str() == "/dev/null");
+            rules.policy == HostKeyPolicy::Off
+                || rules.policy == HostKeyPolicy::AcceptNew && forgets
+        })
+    }
+}
+
 /// One SSH server on the way; the last one is the host itself.
 #[derive(Debug, Clone)]
 pub struct SshHop {
