@@ -2,7 +2,7 @@
 
 use super::context::CommandContext;
 use super::warnings;
-use crate::language::semantics::{AnsibleSemantics, requires_ansible};
+use crate::language::semantics::{AnsibleSemantics, release_for_kubespray, requires_ansible};
 use crate::runner::{PlaySource, PlaybookRequest};
 use std::path::{Path, PathBuf};
 
@@ -32,6 +32,23 @@ pub(super) fn semantics(request: &PlaybookRequest, context: &CommandContext) -> 
         }
     }
     AnsibleSemantics::Core218
+}
+
+/// The release that `ansible_version` names for a playbook of kubespray, unless the operator has chosen one.
+pub(super) fn older_release(
+    request: &PlaybookRequest,
+    context: &CommandContext,
+) -> Option<[i64; 3]> {
+    let PlaySource::Playbooks(playbooks) = &request.source else {
+        return None;
+    };
+    if context.config.text("ANSIBLE_SEMANTICS") != "auto" {
+        return None;
+    }
+    let mut dirs = playbooks
+        .iter()
+        .flat_map(|playbook| collection_candidates(playbook, request));
+    dirs.find_map(|dir| release_for_kubespray(&dir))
 }
 
 /// The directories around a playbook file, nearest first, or those that `namespace.collection.playbook` may mean.

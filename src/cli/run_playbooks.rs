@@ -82,6 +82,7 @@ pub(crate) fn fill_for_reading(
     }
     request.ansible = Some(Arc::clone(ansible));
     request.semantics = super::ansible_release::semantics(request, context);
+    request.older_release = super::ansible_release::older_release(request, context);
     let is_219 = request.semantics == AnsibleSemantics::Core219;
     request.native = is_219 || context.config.flag("DEFAULT_JINJA2_NATIVE");
     request.private_role_vars = context.config.given_flag("DEFAULT_PRIVATE_ROLE_VARS");

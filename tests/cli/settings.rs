@@ -105,3 +105,25 @@ fn requires_ansible_chooses_the_semantics_unless_the_setting_does() {
     case.kopsrun(&["play", "my.new.sum"])
         .says(0, &["\"msg\": 2"]);
 }
+
+#[test]
+fn a_checkout_of_kubespray_is_told_the_release_that_it_accepts() {
+    for (limit, told) in [
+        ("2.17.0", "2.16.14"),
+        ("2.18.0", "2.17.14"),
+        ("2.19.0", "2.18.19"),
+    ] {
+        let check = format!(
+            "- hosts: a\n  gather_facts: false\n  vars:\n    maximal_ansible_version: {limit}\n  tasks:\n    - debug: var=ansible_version.string\n"
+        );
+        case(&[
+            (
+                "site.yml",
+                "- import_playbook: playbooks/ansible_version.yml\n",
+            ),
+            ("playbooks/ansible_version.yml", &check),
+        ])
+        .play()
+        .says(0, &[told]);
+    }
+}

@@ -64,6 +64,22 @@ pub fn requires_ansible(collection: &Path) -> Option<String> {
     requirement.map(str::to_owned)
 }
 
+/// Returns the release of Ansible that a checkout of kubespray accepts, if that is older than 2.18.
+///
+/// Each release of kubespray asserts one minor version of Ansible, by `maximal_ansible_version`. Templates mean the same from 2.15 to 2.18.
+pub fn release_for_kubespray(checkout: &Path) -> Option<[i64; 3]> {
+    /// The last patch release of both 2.16 and 2.17 when this was written.
+    const REVISION: i64 = 14;
+
+    let text = std::fs::read_to_string(checkout.join("playbooks/ansible_version.yml")).ok()?;
+    let mut lines = text.lines().map(str::trim_start);
+    let limit = lines.find_map(|line| line.strip_prefix("maximal_ansible_version:"))?;
+    let first_refused: i64 = limit.split('.').nth(1)?.parse().ok()?;
+    (16..=18)
+        .contains(&first_refused)
+        .then(|| [2, first_refused - 1, REVISION])
+}
+
 fn fits_clause(release: &str, clause: &str) -> Option<bool> {
     let (operator, bound) = clause.split_at(clause.find(|c: char| c.is_ascii_digit())?);
     let series = bound.strip_suffix(".*");

@@ -72,6 +72,8 @@ pub struct PlaybookRequest {
     pub native: bool,
     /// `ansible_semantics`.
     pub semantics: AnsibleSemantics,
+    /// The variable `ansible_version`, for a playbook that accepts only an older release than that of `semantics`.
+    pub older_release: Option<[i64; 3]>,
     /// `private_role_vars`, where it was set: Ansible tells `false` from its default.
     pub private_role_vars: Option<bool>,
     /// `hash_behaviour=merge`.
@@ -251,6 +253,7 @@ impl PlaybookRequest {
             command: None,
             native: false,
             semantics: AnsibleSemantics::default(),
+            older_release: None,
             private_role_vars: None,
             merge_hashes: false,
             config_file: None,

@@ -419,8 +419,8 @@ fn own_path(path: &Path) -> Value {
 
 /// `ansible_version`: the release of Ansible whose language this is.
 pub(super) fn version(request: &PlaybookRequest) -> Value {
-    let [major, minor, revision] = request.semantics.release();
-    let text = request.semantics.version();
+    let [major, minor, revision] = request.older_release.unwrap_or(request.semantics.release());
+    let text = format!("{major}.{minor}.{revision}");
     let entries = [
         ("string", Value::name(&text)),
         ("full", Value::name(&text)),

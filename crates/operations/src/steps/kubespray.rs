@@ -4,6 +4,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure, tagged_playbook};
 use indexmap::IndexMap;
+use kopsrun_language::semantics::release_for_kubespray;
 use kopsrun_language::value::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ impl KubesprayCheckout {
         request.roles_path.insert(0, self.0.join("roles"));
         request.library.insert(0, self.0.join("library"));
         request.escalate.enabled = true;
+        request.older_release = release_for_kubespray(&self.0);
         let unreached = tagged_playbook::UnreachedDelegate::AsThePlaySays;
         tagged_playbook::play(
             &cx.site,
