@@ -6,9 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 const CONNECT: Duration = Duration::from_secs(4);
+/// For a host to say where its API server listens. A request has 15 s in all.
+const READ: Duration = Duration::from_secs(8);
+
+type ListenAddress = (String, u16);
 
 /// The hosts, an address as they see it, and the host that worked last. Clones share the current host.
 #[derive(Clone)]
@@ -17,6 +22,8 @@ pub struct FailoverDialer {
     address: Arc<str>,
     port: u16,
     now: Arc<AtomicUsize>,
+    /// For each host, where its own API server listens, read at the first connection. Empty for any other target.
+    api_servers: Arc<[OnceCell<Option<ListenAddress>>]>,
 }
 
 impl FailoverDialer {
@@ -26,7 +33,33 @@ impl FailoverDialer {
             address: address.into(),
             port,
             now: Arc::default(),
+            api_servers: Arc::default(),
         }
+    }
+
+    /// Connects to the API server of each host where that one listens. `default_port` is for a host whose API server isn't recognised.
+    pub fn to_api_servers(accesses: Vec<Arc<dyn HostAccess>>, default_port: u16) -> Self {
+        Self {
+            api_servers: accesses.iter().map(|_| OnceCell::new()).collect(),
+            ..Self::new(accesses, "127.0.0.1", default_port)
+        }
+    }
+
+    /// Returns the port to which the current host connects.
+    pub async fn port(&self) -> u16 {
+        self.find_target(self.turn_number() % self.len().max(1))
+            .await
+            .1
+    }
+
+    async fn find_target(&self, index: usize) -> (&str, u16) {
+        if let Some(cell) = self.api_servers.get(index)
+            && let read = cell.get_or_try_init(|| self.accesses[index].api_server_address())
+            && let Ok(Ok(Some((address, port)))) = timeout(READ, read).await
+        {
+            return (address, *port);
+        }
+        (&self.address, self.port)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -59,7 +92,8 @@ impl FailoverDialer {
         let mut closed = Vec::new();
         for index in first..first + self.len() {
             let host_access = &self.accesses[index % self.len()];
-            match timeout(CONNECT, host_access.connect_port(&self.address, self.port)).await {
+            let (address, port) = self.find_target(index % self.len()).await;
+            match timeout(CONNECT, host_access.connect_port(address, port)).await {
                 Ok(Ok(stream)) => {
                     self.now.store(index, Ordering::Relaxed);
                     return Ok(stream);

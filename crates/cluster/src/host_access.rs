@@ -33,6 +33,11 @@ pub trait HostAccess: Send + Sync {
         None
     }
 
+    /// Returns the address and port of the host's own API server. `None`: it has none that the model of a machine knows.
+    fn api_server_address(&self) -> BoxFuture<'_, io::Result<Option<(String, u16)>>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// For an archive, lists the files that are known to configure a component.
     fn list_configuration(&self) -> Vec<String> {
         Vec::new()

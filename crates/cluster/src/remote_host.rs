@@ -429,6 +429,10 @@ impl HostAccess for RemoteHost {
         self.model_cache.as_deref()
     }
 
+    fn api_server_address(&self) -> BoxFuture<'_, io::Result<Option<(String, u16)>>> {
+        Box::pin(async { Ok(MachineModel::read(self).await?.api_server_address()) })
+    }
+
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {
         Box::pin(async move {
             let outcome = self

@@ -34,7 +34,7 @@ def lie(value, dice, key=""):
 
 class Liar(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
-        real = http.client.HTTPSConnection("127.0.0.1", 6443, context=client)
+        real = http.client.HTTPSConnection("10.99.0.11", 6443, context=client)
         real.request("GET", self.path)
         answer = real.getresponse()
         body = answer.read()

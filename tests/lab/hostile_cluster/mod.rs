@@ -27,9 +27,11 @@ fn nodes_of_an_attacker_run_nothing_elsewhere() {
 }
 
 fn a_lying_api_server_runs_nothing_here(lab: &TestLab) {
+    // The node's own components keep the connections that they have.
     lab.sh(
         "node1",
-        "mkdir /var/lib/lying; sed -i s/:6443/:7443/ /etc/kubernetes/admin.conf",
+        "mkdir /var/lib/lying; nft 'add table ip liar; add chain ip liar out { type nat hook output priority -100; \
+         ip daddr 127.0.0.1 tcp dport 6443 redirect to 7443; }'",
     );
     fs::write(lab.disk("node1").join("var/lib/lying/words"), words()).expect("written");
     let mut liar = Command::new("nsenter")
@@ -61,7 +63,7 @@ fn a_lying_api_server_runs_nothing_here(lab: &TestLab) {
         withstands(lab, "node1", words, seed);
     }
     liar.wait().expect("it ends with its input");
-    lab.sh("node1", "sed -i s/:7443/:6443/ /etc/kubernetes/admin.conf");
+    lab.sh("node1", "nft delete table ip liar");
 }
 
 /// The first worker of the inventory has a setting that no other has. Then its agent lies too.

@@ -33,7 +33,7 @@ const KEY: &str = "client-key-data";
 
 /// The admin credentials for a cluster's API servers. The texts are PEM in base64, as in a kubeconfig.
 pub struct AdminCredentials {
-    /// Where the API servers listen.
+    /// The port of its server, which may be a load balancer.
     pub(super) port: u16,
     authorities: Secret<String>,
     certificate: Secret<String>,

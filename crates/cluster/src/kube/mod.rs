@@ -50,7 +50,7 @@ use tower::util::MapResponseLayer;
 
 /// Every API server's certificate has this name, because pods use it. So one kubeconfig works for all, whatever their addresses are.
 const NAME: &str = "kubernetes";
-/// Where API servers listen unless their kubeconfig says otherwise.
+/// Where API servers listen unless their flags say otherwise.
 pub const PORT: u16 = 6443;
 /// How long one request may take; the API server itself gives up after a minute.
 const CALL: Duration = Duration::from_secs(15);
@@ -81,7 +81,7 @@ impl KubeClient {
         let ours = administrator.kubeconfig(&format!("https://127.0.0.1:{port}"));
         let parsed = Kubeconfig::from_yaml(ours.expose()).map_err(KubeError::config)?;
         let config = config(parsed).await?;
-        let dialer = FailoverDialer::new(accesses, "127.0.0.1", port);
+        let dialer = FailoverDialer::to_api_servers(accesses, port);
         let client = tunnel_connector::client(&dialer, &config).map_err(KubeError::config)?;
         let kube = Self {
             client,

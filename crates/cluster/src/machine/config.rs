@@ -25,6 +25,18 @@ pub struct ComponentConfig {
 }
 
 impl ComponentConfig {
+    /// Returns where an API server with these flags listens, as its own host reaches it.
+    pub fn listen_address(&self) -> (String, u16) {
+        let address = self
+            .flag("bind-address")
+            .filter(|address| !["0.0.0.0", "::"].contains(address));
+        let port = self.flag("secure-port").and_then(|port| port.parse().ok());
+        (
+            address.unwrap_or("127.0.0.1").to_owned(),
+            port.unwrap_or(crate::kube::PORT),
+        )
+    }
+
     /// Returns the flag's last value, which is the one that counts.
     pub fn flag(&self, name: &str) -> Option<&str> {
         let found = self.flags.iter().rfind(|(flag, _)| flag == name);

@@ -245,6 +245,12 @@ impl MachineModel {
         self.components.iter().filter(move |one| one.kind == kind)
     }
 
+    /// Returns the address and port at which this host reaches its own API server. A kubeconfig can't say that: it may name a load balancer.
+    pub fn api_server_address(&self) -> Option<(String, u16)> {
+        let api_server = self.component(ComponentKind::ApiServer)?;
+        Some(api_server.current_config().listen_address())
+    }
+
     /// Returns the kubelet's unit, even if its command isn't understood.
     pub fn kubelet_unit(&self) -> Option<&InspectedUnit> {
         let kubelet = self.component(ComponentKind::Kubelet);

@@ -6,16 +6,13 @@ use crate::facts::machine::{read_machine, refuse_obstacles};
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
-use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_health::api_server;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Where API servers listen unless their flags say otherwise.
-const LOCAL: &str = "127.0.0.1";
-const PORT: u16 = 6443;
 pub(crate) const API_SERVER: &str = "kube-apiserver";
 
 /// Components that a restart of the machine would start, and that don't run now.
@@ -41,7 +38,7 @@ pub(crate) fn api_address(machine: &MachineModel) -> Option<(String, u16)> {
     let running = machine
         .component(ComponentKind::ApiServer)?
         .running_config()?;
-    Some(listen_address(&running))
+    Some(running.listen_address())
 }
 
 /// The `--etcd-servers` with which the API server of this machine runs.
@@ -92,16 +89,6 @@ pub(crate) async fn check_stop(remote: &RemoteHost) -> Result<(), StepFailure> {
     )
 }
 
-fn listen_address(api_server: &ComponentConfig) -> (String, u16) {
-    let address = api_server
-        .flag("bind-address")
-        .filter(|address| !["0.0.0.0", "::"].contains(address));
-    let port = api_server
-        .flag("secure-port")
-        .and_then(|port| port.parse().ok());
-    (address.unwrap_or(LOCAL).to_owned(), port.unwrap_or(PORT))
-}
-
 async fn readyz_as_admin(remote: &RemoteHost) -> Result<(), KubeError> {
     let kube = KubeClient::open(vec![Arc::new(remote.clone())]).await?;
     kube.readyz().await
@@ -142,6 +129,7 @@ pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> O
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kopsrun_cluster::machine::ComponentConfig;
 
     #[test]
     fn a_server_that_refuses_anonymous_requests_is_judged_by_its_answer_to_the_admin() {
@@ -162,12 +150,14 @@ mod tests {
     fn an_api_server_is_asked_where_it_listens() {
         let at = |flags: &str| {
             let unit = format!("ExecStart=/bin/kube-apiserver {flags}");
-            listen_address(&ComponentConfig::from_unit(&unit, &[], API_SERVER).expect("a command"))
+            ComponentConfig::from_unit(&unit, &[], API_SERVER)
+                .expect("a command")
+                .listen_address()
         };
         assert_eq!(
             at("--secure-port 8443 --bind-address=10.0.0.1"),
             ("10.0.0.1".to_owned(), 8443)
         );
-        assert_eq!(at("--bind-address=0.0.0.0"), (LOCAL.to_owned(), PORT));
+        assert_eq!(at("--bind-address=0.0.0.0"), ("127.0.0.1".to_owned(), 6443));
     }
 }

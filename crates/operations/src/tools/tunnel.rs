@@ -5,6 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::GROUP;
 use crate::facts::etcd::status;
 use crate::facts::node;
+use crate::facts::urls::url_host;
 use kopsrun_cluster::failover_dialer::FailoverDialer;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, PORT};
@@ -44,9 +45,7 @@ impl std::str::FromStr for TunnelTarget {
 /// The way there, tried once.
 pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDialer, StepFailure> {
     let dialer = match end {
-        TunnelTarget::Api => {
-            FailoverDialer::new(control_plane_hosts(site).await?, "127.0.0.1", PORT)
-        }
+        TunnelTarget::Api => FailoverDialer::to_api_servers(control_plane_hosts(site).await?, PORT),
         TunnelTarget::Etcd => {
             let remotes = status::remotes(site).await;
             if remotes.is_empty() {
@@ -82,13 +81,9 @@ async fn control_plane_hosts(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAcces
 
 /// The address of an API server that lives, as this machine reaches its host.
 pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
-    let host = open(site, &TunnelTarget::Api).await?.host();
-    let address = site.addresses(&host).for_controller().to_owned();
-    Ok(if address.contains(':') {
-        format!("https://[{address}]:{PORT}")
-    } else {
-        format!("https://{address}:{PORT}")
-    })
+    let dialer = open(site, &TunnelTarget::Api).await?;
+    let address = url_host(site.addresses(&dialer.host()).for_controller());
+    Ok(format!("https://{address}:{}", dialer.port().await))
 }
 
 /// The administrator's kubeconfig, made out to this address of the API server.
