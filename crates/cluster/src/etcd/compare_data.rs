@@ -267,7 +267,7 @@ impl EtcdCluster {
         key: &[u8],
         options: GetOptions,
     ) -> Result<etcd_client::GetResponse, EtcdError> {
-        let client = self.client(&member.client_urls).await?;
+        let client = self.client(member).await?;
         let mut client = client.kv_client().max_decoding_message_size(PAGE.1);
         let what = format!("read from {}", member.label());
         timeout(CALL, client.get(key, Some(options)))

@@ -2,6 +2,7 @@
 
 use crate::RemoteHostError;
 use crate::error::EtcdError;
+use crate::etcd::client_route::{ClientRoute, first, is_loopback};
 use crate::etcd::etcd_settings::{self, EtcdCredentials, EtcdSettings};
 use crate::etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
 use crate::host_access::HostAccess;
@@ -13,7 +14,6 @@ use hyper_util::rt::TokioIo;
 use kopsrun_connection::SILENCE;
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -99,8 +99,8 @@ pub struct EtcdCluster {
     pub closed: Vec<(String, RemoteHostError)>,
     /// A member that is on none of `gates` has only [`SILENCE`] to answer. For reports: nothing may be decided by that.
     pub skips_silent_members: bool,
-    /// Open connections by client URL.
-    pub(crate) clients: Mutex<HashMap<String, Client>>,
+    /// Open connections.
+    pub(crate) clients: Mutex<HashMap<ClientRoute, Client>>,
     /// The index of the host that answered last. The next call starts there.
     last_good: AtomicUsize,
     /// The indexes of hosts whose etcd belongs to another cluster. They are never asked.
@@ -150,27 +150,41 @@ impl EtcdCluster {
         self.gates.iter().map(AsRef::as_ref)
     }
 
-    /// Returns a client for the member with these URLs, through its own host or, if that is unreachable, through another.
-    pub(crate) async fn client(&self, urls: &[String]) -> Result<Client, EtcdError> {
-        let url = first(urls).ok_or_else(|| {
-            EtcdError::Unreachable(
-                "the member has never started (it has no client URLs)".to_owned(),
-            )
-        })?;
-        if let Some(client) = self.clients.lock().await.get(url) {
+    /// Returns a client for a member, through its own host or, if that is unreachable, through another.
+    pub(crate) async fn client(&self, member: &EtcdMember) -> Result<Client, EtcdError> {
+        self.connect_route(self.route_to(member)).await
+    }
+
+    /// Returns a client for the etcd of a host.
+    pub(crate) async fn host_client(&self, gate: &EtcdHost) -> Result<Client, EtcdError> {
+        self.connect_route(ClientRoute::to_host(gate)).await
+    }
+
+    fn route_to(&self, member: &EtcdMember) -> Result<ClientRoute, EtcdError> {
+        let own = self.gates().find(|gate| gate.is_host_of(member));
+        ClientRoute::new(&member.client_urls, own)
+    }
+
+    async fn connect_route(
+        &self,
+        route: Result<ClientRoute, EtcdError>,
+    ) -> Result<Client, EtcdError> {
+        let route = route?;
+        if let Some(client) = self.clients.lock().await.get(&route) {
             return Ok(client.clone());
         }
-        let client = self.dial(url).await?;
-        self.clients
-            .lock()
-            .await
-            .insert(url.clone(), client.clone());
+        let client = self.dial(&route).await?;
+        self.clients.lock().await.insert(route, client.clone());
         Ok(client)
     }
 
-    async fn dial(&self, url: &str) -> Result<Client, EtcdError> {
+    async fn dial(&self, route: &ClientRoute) -> Result<Client, EtcdError> {
+        let url = route.url.as_str();
         let own = |gate: &EtcdHost| gate.settings.client_urls().iter().any(|u| u == url);
         let mut order: Vec<&Arc<EtcdHost>> = self.gates.iter().collect();
+        if let Some(only) = &route.only_through {
+            order.retain(|gate| gate.host_access.host() == only);
+        }
         order.sort_by_key(|gate| !own(gate));
         let tries = order.into_iter().take(3).enumerate().map(|(rank, gate)| {
             let wait = HEAD_START * u32::from(rank > 0);
@@ -192,9 +206,10 @@ impl EtcdCluster {
     }
 
     /// Forget a connection that failed, so that the next call makes a new one.
-    pub(crate) async fn forget(&self, urls: &[String]) {
-        let mut clients = self.clients.lock().await;
-        clients.retain(|url, _| !urls.contains(url));
+    async fn forget(&self, route: Result<ClientRoute, EtcdError>) {
+        if let Ok(route) = route {
+            self.clients.lock().await.remove(&route);
+        }
     }
 
     /// Ask the members one after the other until one answers. Only for calls that may be repeated.
@@ -213,8 +228,7 @@ impl EtcdCluster {
         let order = (0..self.gates.len()).map(|i| (first + i) % self.gates.len());
         let order = order.filter(|index| !foreign_hosts.contains(index));
         for (index, gate) in order.map(|i| (i, &self.gates[i])) {
-            let urls = gate.settings.client_urls();
-            let result = match self.client(&urls).await {
+            let result = match self.host_client(gate).await {
                 Ok(client) => match timeout(limit, call(client)).await {
                     Ok(result) => result.map_err(|e| EtcdError::call(what, e)),
                     Err(_) => Err(EtcdError::timeout(what, limit)),
@@ -229,7 +243,7 @@ impl EtcdCluster {
                 Err(error) if error.is_denied() => return Err(gate.explain_denial(&error)),
                 Err(error) if error.is_final() => return Err(error),
                 Err(error) => {
-                    self.forget(&urls).await;
+                    self.forget(ClientRoute::to_host(gate)).await;
                     last = Some(error);
                 }
             }
@@ -339,7 +353,7 @@ impl EtcdCluster {
                 Some(status),
             ),
             Err(error) => {
-                self.forget(&member.client_urls).await;
+                self.forget(self.route_to(&member)).await;
                 let reason = error.to_string();
                 (MemberHealth::Sick { reason }, None)
             }
@@ -356,7 +370,7 @@ impl EtcdCluster {
         &self,
         member: &EtcdMember,
     ) -> Result<(Option<Duration>, MemberStatus), EtcdError> {
-        let mut reader = self.client(&member.client_urls).await?;
+        let mut reader = self.client(member).await?;
         let mut asker = reader.clone();
         let begin = Instant::now();
         let read = async {
@@ -498,7 +512,7 @@ impl EtcdCluster {
         member: &EtcdMember,
         revision: i64,
     ) -> Result<(u32, i64), EtcdError> {
-        let mut client = self.client(&member.client_urls).await?;
+        let mut client = self.client(member).await?;
         let mut asker = client.clone();
         let limit = async {
             tokio::time::sleep(HASH).await;
@@ -555,17 +569,6 @@ async fn read_client_tls(
         }
     }
     Err(RemoteHostError::new("no etcd client certificate found"))
-}
-
-/// Returns the URL that other hosts use: the first one that is not a loopback address, if any.
-pub(crate) fn first(urls: &[String]) -> Option<&String> {
-    urls.iter().find(|url| !is_loopback(url)).or(urls.first())
-}
-
-/// Returns whether the URL means another server on each host.
-fn is_loopback(url: &str) -> bool {
-    let host = etcd_settings::host_of(url);
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, EtcdError> {

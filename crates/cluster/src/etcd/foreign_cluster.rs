@@ -1,7 +1,8 @@
 //! A member that has lost its disk may start as a new cluster, because kubeadm's first manifest is configured that way. Its answers say
 //! nothing about the real cluster, so it is not asked.
 
-use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, connect, first, list};
+use crate::etcd::client_route::ClientRoute;
+use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, connect, list};
 use crate::etcd::member::EtcdMember;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -40,10 +41,10 @@ impl EtcdCluster {
 
     /// Returns the cluster id and the members that this host's own etcd reports.
     async fn of_gate(&self, gate: &Arc<EtcdHost>) -> Option<(u64, Vec<EtcdMember>)> {
-        let url = first(&gate.settings.client_urls())?.clone();
-        let mut client = connect(gate, &url).await.ok()?;
+        let route = ClientRoute::to_host(gate).ok()?;
+        let mut client = connect(gate, &route.url).await.ok()?;
         let members = list(&mut client).await.ok()?;
-        self.clients.lock().await.insert(url, client);
+        self.clients.lock().await.insert(route, client);
         Some(members)
     }
 }

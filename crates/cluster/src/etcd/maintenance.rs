@@ -194,7 +194,7 @@ impl EtcdCluster {
     /// # Errors
     /// The member is unreachable, refuses the request, or doesn't answer in time.
     pub async fn defragment(&self, member: &EtcdMember) -> Result<(), EtcdError> {
-        let mut client = self.client(&member.client_urls).await?;
+        let mut client = self.client(member).await?;
         timeout(DEFRAGMENT, client.defragment())
             .await
             .map_err(|_| EtcdError::timeout("defragment", DEFRAGMENT))?

@@ -151,6 +151,11 @@ impl ClusterView {
         unhealthy.filter(move |seen| has_quorum || seen.status.is_none())
     }
 
+    /// Returns the member that a host's own settings describe.
+    pub fn member_configured_on(&self, host: &str) -> Option<&ObservedMember> {
+        self.by_id(*self.configured_on.get(host)?)
+    }
+
     pub fn by_id(&self, id: u64) -> Option<&ObservedMember> {
         self.members.iter().find(|s| s.member.id == id)
     }

@@ -152,7 +152,7 @@ impl EtcdCluster {
             let error = match leader {
                 Some(seen) if seen.member.id == target => return Ok(()),
                 Some(seen) => {
-                    let mut client = self.client(&seen.member.client_urls).await?;
+                    let mut client = self.client(&seen.member).await?;
                     match timeout(CALL, client.move_leader(target)).await {
                         Ok(Ok(_)) => EtcdError::timeout("agree on the new leader", PATIENCE),
                         Ok(Err(e)) => EtcdError::call("move the leader", e),

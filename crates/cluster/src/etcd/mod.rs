@@ -1,5 +1,6 @@
 //! etcd: members, health, locks and leases, quorum arithmetic, its files.
 
+mod client_route;
 pub(crate) mod cluster_lock;
 pub(crate) mod compare_and_swap;
 pub(crate) mod compare_data;

@@ -33,7 +33,7 @@ impl EtcdCluster {
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<u64, SnapshotError> {
         let what = &format!("take a snapshot from {}", member.label());
-        let mut client = self.client(&member.client_urls).await?;
+        let mut client = self.client(member).await?;
         let mut stream = timeout(PIECE, client.snapshot())
             .await
             .map_err(|_| EtcdError::timeout(what, PIECE))?

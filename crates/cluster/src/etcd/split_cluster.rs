@@ -66,7 +66,7 @@ impl EtcdCluster {
         gate: &'a EtcdHost,
         is_confirmed: bool,
     ) -> Option<HostMemberList<'a>> {
-        let mut client = self.client(&gate.settings.client_urls()).await.ok()?;
+        let mut client = self.host_client(gate).await.ok()?;
         if is_confirmed {
             client.get("health", None).await.ok()?;
         }

@@ -61,7 +61,7 @@ pub(crate) async fn majority(
                     return Ok(roll);
                 }
                 roll.alive = alive(&view);
-                let possible = roll.alive.len() + count_starting(&etcd, &view, &running);
+                let possible = roll.alive.len() + count_starting(&view, &running);
                 let enough = possible >= view.voters().quorum();
                 roll.members = view.members;
                 enough
@@ -128,14 +128,10 @@ fn alive(view: &ClusterView) -> Vec<LiveMember> {
 }
 
 /// Hosts on which an etcd runs that doesn't answer yet.
-fn count_starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
+fn count_starting(view: &ClusterView, running: &[&str]) -> usize {
     let answers = |host: &str| {
-        let gate = etcd.gates().find(|gate| gate.host_access.host() == host);
-        let urls = gate
-            .map(|gate| gate.settings.client_urls())
-            .unwrap_or_default();
-        let mut seen = view.members.iter().filter(|seen| seen.status.is_some());
-        seen.any(|seen| seen.member.client_urls.iter().any(|url| urls.contains(url)))
+        view.member_configured_on(host)
+            .is_some_and(|seen| seen.status.is_some())
     };
     running.iter().filter(|host| !answers(host)).count()
 }

@@ -29,7 +29,7 @@ use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::{EtcdSettings, host_of};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBESPRAY_ETCD_CA;
-use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember, RemoteHost};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -182,17 +182,15 @@ impl ClusterAccess {
         view: &ClusterView,
         excluded: &[String],
     ) -> Result<TemplateMember, StepFailure> {
-        let healthy = |settings: &EtcdSettings| {
-            let urls = settings.client_urls();
-            view.members
-                .iter()
-                .any(|s| s.healthy() && s.member.client_urls.iter().any(|u| urls.contains(u)))
+        let healthy = |host: &str| {
+            view.member_configured_on(host)
+                .is_some_and(ObservedMember::healthy)
         };
         let gate = self
             .etcd
             .gates()
             .filter(|g| !excluded.iter().any(|host| host == g.host_access.host()))
-            .find(|g| healthy(&g.settings))
+            .find(|g| healthy(g.host_access.host()))
             .ok_or_else(|| {
                 StepFailure::new("no other host with a healthy etcd member is reachable")
                     .with_causes(&Vec::from_iter(self.closed.clone()))

@@ -5,7 +5,7 @@ use super::member_settings::address;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::host_members::is_named_after;
-use crate::facts::urls::url_host;
+use crate::facts::urls::{is_local, url_host};
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use std::net::IpAddr;
@@ -98,7 +98,9 @@ pub(super) fn choose_urls(
             .iter()
             .find(|url| port(url) == port(&client_url))
     });
-    let at = if address(&client_url) == address(&peer_url) {
+    let at = if is_local(&client_url) {
+        address(&client_url)
+    } else if address(&client_url) == address(&peer_url) {
         address(&own_url)
     } else {
         counterpart(&client_url)
