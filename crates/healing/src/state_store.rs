@@ -9,7 +9,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The annotation of a node that holds its incident.
-pub const ANNOTATION: &str = "heal.kopsrun.io/state";
+pub const ANNOTATION: &str = kopsrun_operations::facts::node::HEALING_STATE;
 /// How cordons of healing begin, in the words that kopsrun notes on a node.
 pub const MARK: &str = "healing";
 /// The ConfigMap, and the lease of the leader.

@@ -154,7 +154,7 @@ impl AddOptions {
     ) -> Result<NewNodes, StepFailure> {
         let nodes = kube.nodes().await?;
         let now = node::find(&cx.site, &nodes, host);
-        let before = state_before_replacement(cx, (host, host), now).await?;
+        let before = state_before_replacement(cx, kube, (host, host), now).await?;
         let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {
             Some(uid) if *uid == before.uid => {
                 is_unconfirmed || node::lacks_node(&cx.site, host).await

@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
+use crate::facts::node::field_writers::{FieldWriter, find_writer};
 use crate::facts::node::parse_labels;
 use crate::steps::maintenance_cordon;
 use crate::steps::taints::retaint;
@@ -139,13 +140,28 @@ impl NodeMarks {
     fn missing_on(&self, node: &Node) -> Option<Self> {
         let there = Self::from_node(node);
         let mut lacks = self.clone();
-        lacks
-            .labels
-            .retain(|key, value| there.labels.get(key) != Some(value));
+        // A controller would write its own value again and again.
+        lacks.labels.retain(|key, value| {
+            there.labels.get(key) != Some(value)
+                && find_writer(node, "labels", key) != FieldWriter::Controller
+        });
         // The inventory may list a taint that a controller removes.
         let is_missing = |taint: &NodeTaint| !is_temporary(taint) && !there.taints.contains(taint);
         lacks.taints.retain(is_missing);
         (!lacks.labels.is_empty() || !lacks.taints.is_empty()).then_some(lacks)
+    }
+
+    /// The labels and taints that the node lacks, for a message. None: it has them all.
+    pub(crate) fn describe_missing(&self, node: &Node) -> Option<String> {
+        let lacks = self.missing_on(node)?;
+        let labels = lacks
+            .labels
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"));
+        let all: Vec<String> = labels
+            .chain(lacks.taints.iter().map(ToString::to_string))
+            .collect();
+        Some(all.join(", "))
     }
 
     pub(crate) fn are_on(&self, node: &Node) -> bool {

@@ -1,6 +1,7 @@
 //! The way into Kubernetes, and the nodes that the inventory's hosts are.
 
 pub mod disruption_budget;
+pub(crate) mod field_writers;
 pub(crate) mod kubeconfig;
 pub(crate) mod own_machine;
 pub(crate) mod rewrite_settings;
@@ -22,6 +23,9 @@ use kopsrun_journal::EventSink;
 use kopsrun_runner::facts::FactCache;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The annotation in which healing keeps the incident of a node, as JSON.
+pub const HEALING_STATE: &str = "heal.kopsrun.io/state";
 
 /// What a kubelet leaves. The machine ID alone says too little: images are copied together with it.
 const KUBELET_TRACES: [&str; 3] = [

@@ -28,7 +28,8 @@ impl ReplaceOptions {
         let (old, new) = self.hosts();
         let all = kube.nodes().await?;
         let before =
-            join::state_before_replacement(cx, (old, new), node::find(&cx.site, &all, old)).await?;
+            join::state_before_replacement(cx, kube, (old, new), node::find(&cx.site, &all, old))
+                .await?;
         let is_plane = is_plane_host(&cx.site, old);
         let mut former = BTreeSet::new();
         if is_plane && old == new {

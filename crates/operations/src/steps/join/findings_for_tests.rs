@@ -31,6 +31,7 @@ impl JoinFindings {
             kube: cluster.kube.clone(),
             peer,
             witness: None,
+            annotations: Default::default(),
             version: String::new(),
             socket: None,
             provisioner: NodeProvisioner::Kubeadm,

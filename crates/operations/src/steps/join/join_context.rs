@@ -51,6 +51,8 @@ pub(super) struct JoinContext {
     /// They are of the control plane.
     pub(super) plane: bool,
     pub(super) new_nodes: Vec<NewNode>,
+    /// Those that the new node inherits from the one that it replaces.
+    pub(super) annotations: std::collections::BTreeMap<String, String>,
     pub(super) bundles: BundleSupply,
     /// Images are brought here once, whoever needs them.
     pub(super) bringing: tokio::sync::Mutex<()>,

@@ -7,6 +7,7 @@ use super::node_packages::PackagePlan;
 use super::saved_settings::SavedSettings;
 use crate::engine::StepFailure;
 use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
+use crate::facts::node::field_writers::without_machine_labels;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::container_runtime::list_paths;
@@ -209,6 +210,9 @@ impl JoinContext {
                         .hint(format!("copy the file to {host} yourself, correct that line there, then run this command again"))
                 })?;
                 notes.push(format!("{host} keeps its own {path}"));
+            }
+            if !saved.files.contains_key(path) {
+                made.text = without_machine_labels(&made.text);
             }
             *content = Secret::new(self.adapt_text(new_node, path, made.text)?.into_bytes());
         }

@@ -7,6 +7,7 @@ mod choose_template;
 mod collect_facts;
 #[cfg(test)]
 mod findings_for_tests;
+mod inherited_marks;
 mod install_packages;
 mod join_context;
 mod machine_plan;
@@ -111,7 +112,7 @@ pub(crate) async fn observe(
         None => NodeProvisioner::Binaries,
     };
     let marks = match before {
-        Some(before) if !before.uid.is_empty() => before.marks.clone(),
+        Some(before) if !before.uid.is_empty() => before.inherited.marks.clone(),
         _ => {
             let workers = groups::workers(&cx.site);
             let works = |host: &String| workers.contains(host);
@@ -147,7 +148,16 @@ pub(crate) async fn observe(
     let wanted = BundleVersion::Preferred(&version);
     let bundles = BundleSupply::find(cx, &inspected, wanted).await?;
     let mut notes = [vec![how], compared, bundles.notes()].concat();
+    let inherited = before.map(|before| &before.inherited);
+    notes.extend(
+        before
+            .iter()
+            .flat_map(|old| old.inherited.describe(&old.node)),
+    );
     let mut node_join = JoinContext {
+        annotations: inherited
+            .map(|one| one.annotations.clone())
+            .unwrap_or_default(),
         witness,
         cx: cx.clone(),
         kube: kube.clone(),

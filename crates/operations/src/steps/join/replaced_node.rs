@@ -1,15 +1,16 @@
 //! What a node was like before it was replaced. Its successor gets its labels and taints.
 
+use super::inherited_marks::InheritedMarks;
 use crate::engine::PlanPart;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::former_address;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
-use crate::steps::labels_taints::NodeMarks;
+use crate::facts::settings::items;
 use crate::steps::maintenance_cordon;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{KubeClient, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ pub(crate) struct ReplacedNode {
     pub(crate) node: String,
     /// The id of its object: one that has another is the new node.
     pub(crate) uid: String,
-    pub(super) marks: NodeMarks,
+    #[serde(flatten)]
+    pub(super) inherited: InheritedMarks,
     /// In Kubernetes.
     #[serde(default)]
     name: String,
@@ -40,6 +42,7 @@ pub(crate) struct ReplacedNode {
 /// `successor`: the host that takes its place.
 pub(crate) async fn state_before_replacement(
     cx: &RunContext,
+    kube: &KubeClient,
     (node, successor): (&str, &str),
     now: Option<&Node>,
 ) -> Result<ReplacedNode, StepFailure> {
@@ -64,20 +67,43 @@ pub(crate) async fn state_before_replacement(
         },
         _ => true,
     };
-    Ok(earlier.filter(|_| counts).unwrap_or_else(|| ReplacedNode {
+    if counts && let Some(earlier) = earlier {
+        return Ok(earlier);
+    }
+
+    let inherited = match now {
+        Some(now) => read_inherited(kube, now).await?,
+        None => InheritedMarks::default(),
+    };
+    Ok(ReplacedNode {
         node: node.to_owned(),
         uid: now
             .and_then(|node| node.metadata.uid.clone())
             .unwrap_or_default(),
         name: now.map_or(node, node::name).to_owned(),
-        marks: now.map(NodeMarks::from_node).unwrap_or_default(),
+        inherited,
         addresses: now
             .into_iter()
             .flat_map(node::internal_addresses)
             .map(str::to_owned)
             .collect(),
         since: Timestamp::now(),
-    }))
+    })
+}
+
+/// `listed` comes from a list of nodes, which has no managed fields.
+async fn read_inherited(kube: &KubeClient, listed: &Node) -> Result<InheritedMarks, StepFailure> {
+    let name = node::name(listed);
+    let path = format!("/apis/storage.k8s.io/v1/csinodes/{name}");
+    let (whole, storage) = tokio::try_join!(kube.node(name), kube.object(&path))?;
+
+    let storage = storage.unwrap_or_default();
+    let keys = items(&storage["spec"]["drivers"]).flat_map(|driver| items(&driver["topologyKeys"]));
+    let keys: Vec<&str> = keys.filter_map(|key| key.as_str()).collect();
+    Ok(InheritedMarks::from_node(
+        whole.as_ref().unwrap_or(listed),
+        &keys,
+    ))
 }
 
 impl ReplacedNode {

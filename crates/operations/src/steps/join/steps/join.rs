@@ -100,8 +100,10 @@ impl JoinContext {
                 "the machine has not registered as {name} yet"
             )));
         };
-        if !new_node.marks.are_on(&node) {
-            return Ok(Some(format!("{name} is missing labels or taints")));
+        if let Some(missing) = new_node.marks.describe_missing(&node) {
+            return Ok(Some(format!(
+                "{name} is missing labels or taints: {missing}"
+            )));
         }
         if maintenance_cordon::is_held(&node) {
             return Ok(Some(format!("{name} is still in maintenance")));

@@ -94,6 +94,9 @@ impl JoinContext {
             self.restore_settings(new_node).await?;
         }
         new_node.remote.remove(PROVEN).await?;
+        for (key, value) in &self.annotations {
+            self.kube.set_annotation(name, key, value).await?;
+        }
         new_node.marks.put_on(&self.kube, name).await?;
         // Without it kubeadm doesn't upgrade the node, whoever has made it.
         if let Some(socket) = &self.socket {

@@ -1,0 +1,102 @@
+//! Who has written a label or an annotation of a Node, by its managed fields.
+
+use kopsrun_cluster::kube::Node;
+
+/// How the field managers of the tools begin with which people and their installers change nodes. A controller's is the name of its program.
+const TOOLS_OF_PEOPLE: [&str; 15] = [
+    "kubectl",
+    "kopsrun",
+    "kubeadm",
+    "calicoctl",
+    "helm",
+    "terraform",
+    "hashicorp",
+    "pulumi",
+    "ansible",
+    "openapi-generator",
+    "k9s",
+    "headlamp",
+    "node-fetch",
+    "mozilla",
+    "curl",
+];
+
+/// How the keys of the labels begin that say where or what a machine is.
+const OF_THE_MACHINE: [&str; 5] = [
+    "topology.",
+    "failure-domain.beta.kubernetes.io/",
+    "node.kubernetes.io/instance-type",
+    "beta.kubernetes.io/instance-type",
+    "feature.node.kubernetes.io/",
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FieldWriter {
+    Person,
+    /// From its flag `--node-labels`, or for a storage driver.
+    Kubelet,
+    Controller,
+    /// The field is older than the managed fields, or the Node was read without them.
+    Unknown,
+}
+
+/// `section` is `labels` or `annotations`. Of several writers, a person counts first.
+pub(crate) fn find_writer(node: &Node, section: &str, key: &str) -> FieldWriter {
+    let section = format!("f:{section}");
+    let key = format!("f:{key}");
+    let entries = node.metadata.managed_fields.iter().flatten();
+    let writers = entries.filter_map(|entry| {
+        entry.fields_v1.as_ref()?.0["f:metadata"][&section].get(&key)?;
+        Some(classify_manager(&entry.manager.as_deref()?.to_lowercase()))
+    });
+    writers.min().unwrap_or(FieldWriter::Unknown)
+}
+
+fn classify_manager(manager: &str) -> FieldWriter {
+    match manager {
+        "kubelet" => FieldWriter::Kubelet,
+        "before-first-apply" | "unknown" => FieldWriter::Unknown,
+        _ if TOOLS_OF_PEOPLE.iter().any(|tool| manager.starts_with(tool)) => FieldWriter::Person,
+        _ => FieldWriter::Controller,
+    }
+}
+
+/// Returns whether a label is true of one machine only, such as its zone.
+pub(crate) fn describes_machine(key: &str) -> bool {
+    OF_THE_MACHINE.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Returns a kubelet's flags without the labels in `--node-labels` that describe its machine.
+pub(crate) fn without_machine_labels(flags: &str) -> String {
+    const FLAG: &str = "--node-labels=";
+    let mut parts = flags.split(FLAG);
+    let mut made = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_quote = |letter: char| letter == '"' || letter == '\'';
+        let start = part.find(|letter| !is_quote(letter)).unwrap_or(part.len());
+        let (quotes, part) = part.split_at(start);
+        let end = part.find(|letter: char| letter.is_whitespace() || is_quote(letter));
+        let (labels, rest) = part.split_at(end.unwrap_or(part.len()));
+
+        let kept: Vec<&str> = labels
+            .split(',')
+            .filter(|label| !describes_machine(label))
+            .collect();
+        made.extend([FLAG, quotes, &kept.join(","), rest]);
+    }
+    made
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_zone_of_the_template_is_not_copied() {
+        let flags = |labels: &str| format!("ARGS=\"--node-labels={labels} --v=2\"\n");
+        let copied =
+            without_machine_labels(&flags("pool=a,topology.kubernetes.io/zone=b,disk=ssd"));
+        assert_eq!(copied, flags("pool=a,disk=ssd"));
+        assert_eq!(without_machine_labels(&flags("")), flags(""));
+    }
+}

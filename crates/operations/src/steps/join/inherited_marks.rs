@@ -1,0 +1,173 @@
+//! Which labels, taints and annotations of a node its successor gets. Pure.
+//!
+//! What a person has set follows. What a controller has set describes the old machine, and that controller sets it again for the new one.
+
+use crate::facts::node;
+use crate::facts::node::field_writers::{FieldWriter, describes_machine, find_writer};
+use crate::steps::labels_taints::NodeMarks;
+use crate::wording::list_some;
+use kopsrun_cluster::kube::Node;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
+/// Annotations that say something about one Node object, whoever has written them.
+const OF_THE_OBJECT: [&str; 3] = [
+    "kopsrun.io/",
+    "kubectl.kubernetes.io/",
+    "kubeadm.alpha.kubernetes.io/",
+];
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct InheritedMarks {
+    pub(super) marks: NodeMarks,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) annotations: BTreeMap<String, String>,
+    /// The keys of the labels that don't follow.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    left_out: Vec<String>,
+}
+
+impl InheritedMarks {
+    /// `node` must have its managed fields. `topology_keys`: the labels by which its storage drivers know where it is.
+    pub(super) fn from_node(node: &Node, topology_keys: &[&str]) -> Self {
+        let follows = |key: &str| match find_writer(node, "labels", key) {
+            FieldWriter::Controller => false,
+            FieldWriter::Kubelet => !describes_machine(key) && !topology_keys.contains(&key),
+            FieldWriter::Person | FieldWriter::Unknown => true,
+        };
+        let mut marks = NodeMarks::from_node(node);
+        let left_out = marks
+            .labels
+            .keys()
+            .filter(|key| !follows(key))
+            .cloned()
+            .collect();
+        marks.labels.retain(|key, _| follows(key));
+        if let Some(isolation) = find_healing_taint(node) {
+            marks
+                .taints
+                .retain(|taint| taint.to_string().replace("=:", ":") != isolation);
+        }
+
+        let mut annotations = node.metadata.annotations.clone().unwrap_or_default();
+        annotations.retain(|key, value| {
+            find_writer(node, "annotations", key) == FieldWriter::Person
+                && key != node::HEALING_STATE
+                && !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix))
+                && !node::internal_addresses(node)
+                    .any(|address| value.split('/').next() == Some(address))
+        });
+        Self {
+            marks,
+            annotations,
+            left_out,
+        }
+    }
+
+    /// For the plan.
+    pub(super) fn describe(&self, old: &str) -> Vec<String> {
+        let keys = self
+            .marks
+            .labels
+            .keys()
+            .chain(self.annotations.keys())
+            .cloned();
+        let kept: Vec<String> = keys
+            .chain(self.marks.taints.iter().map(ToString::to_string))
+            .collect();
+
+        let mut notes = Vec::new();
+        if !kept.is_empty() {
+            notes.push(format!(
+                "labels, annotations and taints of {old} that the new node gets: {}",
+                list_some(&kept)
+            ));
+        }
+        if !self.left_out.is_empty() {
+            notes.push(format!(
+                "labels that a controller or the kubelet has set, and that are not copied: {} (to keep one, add it to `node_labels`)",
+                list_some(&self.left_out)
+            ));
+        }
+        notes
+    }
+}
+
+/// The taint with which healing has isolated the node, as `key=value:Effect` or `key:Effect`. Taints have no writer of their own in the
+/// managed fields, but healing notes its own in the incident.
+fn find_healing_taint(node: &Node) -> Option<String> {
+    let incident = node
+        .metadata
+        .annotations
+        .as_ref()?
+        .get(node::HEALING_STATE)?;
+    let incident: Json = serde_json::from_str(incident).ok()?;
+    Some(incident["ours"]["taint"].as_str()?.replace("=:", ":"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn written_by(manager: &str, section: &str, keys: &[&str]) -> Json {
+        let fields: BTreeMap<String, Json> = keys
+            .iter()
+            .map(|key| (format!("f:{key}"), json!({})))
+            .collect();
+        json!({ "manager": manager, "fieldsV1": { "f:metadata": { format!("f:{section}"): fields } } })
+    }
+
+    fn inherit() -> InheritedMarks {
+        let node = json!({
+            "metadata": {
+                "labels": {
+                    "disk": "ssd", "pool": "a", "old": "1", "topology.kubernetes.io/zone": "zone-a",
+                    "node.kubernetes.io/instance-type": "large", "csi.example.org/node": "node4",
+                },
+                "annotations": {
+                    "projectcalico.org/ASNumber": "64512", "projectcalico.org/IPv4Address": "10.0.0.4/24", "flannel/mac": "x",
+                    "heal.kopsrun.io/state": r#"{"ours": {"taint": "unhealthy=:NoSchedule"}}"#,
+                },
+                "managedFields": [
+                    written_by("kubectl-label", "labels", &["disk"]),
+                    written_by("kubelet", "labels", &["pool", "node.kubernetes.io/instance-type", "csi.example.org/node"]),
+                    written_by("cloud-controller-manager", "labels", &["topology.kubernetes.io/zone"]),
+                    written_by("kubectl-annotate", "annotations", &["projectcalico.org/ASNumber", "projectcalico.org/IPv4Address"]),
+                    written_by("flanneld", "annotations", &["flannel/mac"]),
+                    written_by("kopsrun", "annotations", &["heal.kopsrun.io/state"]),
+                ],
+            },
+            "spec": { "taints": [{ "key": "unhealthy", "effect": "NoSchedule" }, { "key": "gpu", "effect": "NoSchedule" }] },
+            "status": { "addresses": [{ "type": "InternalIP", "address": "10.0.0.4" }] },
+        });
+        InheritedMarks::from_node(
+            &serde_json::from_value(node).expect("a node"),
+            &["csi.example.org/node"],
+        )
+    }
+
+    #[test]
+    fn labels_of_the_machine_are_left_to_their_writers() {
+        let inherited = inherit();
+        assert!(inherited.marks.labels.keys().eq(["disk", "old", "pool"]));
+        assert_eq!(inherited.left_out.len(), 3);
+    }
+
+    #[test]
+    fn annotations_of_a_person_follow_unless_they_name_the_old_address() {
+        assert!(
+            inherit()
+                .annotations
+                .keys()
+                .eq(["projectcalico.org/ASNumber"])
+        );
+    }
+
+    #[test]
+    fn the_taint_of_healing_stays_with_the_dead_node() {
+        let taints = inherit().marks.taints;
+        assert!(taints.iter().map(|taint| &taint.key).eq(["gpu"]));
+    }
+}
