@@ -3,13 +3,16 @@
 use super::ReplacedNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
+use crate::engine::variables::{KOPSRUN_KEEP_NODE_SETTINGS, KUBELET_CONFIGURATION};
 use crate::facts::cluster_identity::sets_of_this_cluster;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
+use crate::facts::settings;
 use crate::facts::template::compare_files::compare_contents;
 use crate::facts::template::template_node::{TemplateNode, is_of_plane};
 use kopsrun_backup::find_certificates::{self, HostFile};
 use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS};
+use kopsrun_safe_types::secret::Secret;
+use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -77,7 +80,23 @@ impl SavedSettings {
             from: old.names(site),
             to: template.who.clone(),
         };
-        let files = select_own_files(own?, [&usual?, &template.files], &names);
+        let usual = usual?;
+        let mut files = select_own_files(own?, [&usual, &template.files], &names);
+        let declared = site
+            .variable(&old.node, KUBELET_CONFIGURATION)?
+            .unwrap_or_default();
+        files.retain(|path, file| {
+            let versions =
+                KubeletVersions::parse(file, usual.get(path), template.files.get(path), &names);
+            let Some(versions) = versions else {
+                return true;
+            };
+            let Some(merged) = versions.merge(&declared) else {
+                return false;
+            };
+            file.bytes = Secret::new(settings::format_document(&merged, false).into_bytes());
+            true
+        });
         let paths = Vec::from_iter(files.keys().map(String::as_str)).join(", ");
         let note = format!(
             "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
@@ -110,10 +129,85 @@ fn select_own_files(
     files
 }
 
+/// Three versions of a kubelet's configuration file, all with the names of the old node.
+struct KubeletVersions {
+    /// The old node's, in the backup set.
+    own: Json,
+    /// The template's, in the same set.
+    usual: Json,
+    /// The template's, today.
+    current: Json,
+}
+
+impl KubeletVersions {
+    /// None: the file is no kubelet configuration, or the template lacks it.
+    fn parse(
+        own: &HostFile,
+        usual: Option<&HostFile>,
+        current: Option<&HostFile>,
+        names: &HostSubstitution,
+    ) -> Option<Self> {
+        let to_old = HostSubstitution {
+            from: names.to.clone(),
+            to: names.from.clone(),
+        };
+        let of_template = |file: Option<&HostFile>| {
+            let text = str::from_utf8(file?.bytes.expose()).ok()?;
+            settings::parse_document(to_old.settings(text).as_bytes())
+        };
+        let own = settings::parse_document(own.bytes.expose())?;
+        if own["kind"] != "KubeletConfiguration" {
+            return None;
+        }
+        Some(Self {
+            own,
+            usual: of_template(usual)?,
+            current: of_template(current)?,
+        })
+    }
+
+    /// Today's settings, with the keys in which the old node differed, and then those that the inventory has `declared`. So nothing that
+    /// was changed since the backup is set back. None: that leaves today's settings as they are.
+    fn merge(self, declared: &Json) -> Option<Json> {
+        let (own, usual) = (self.own.as_object()?, self.usual.as_object()?);
+        let mut merged = self.current.as_object()?.clone();
+        for key in own.keys().chain(usual.keys()) {
+            match own.get(key) {
+                same if same == usual.get(key) => {}
+                Some(value) => drop(merged.insert(key.clone(), value.clone())),
+                None => drop(merged.shift_remove(key)),
+            }
+        }
+
+        let mut merged = Json::Object(merged);
+        if declared.is_object() {
+            settings::merge_over(&mut merged, declared);
+        }
+        (merged != self.current).then_some(merged)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::facts::certs::test_pki::host_files;
+
+    #[test]
+    fn an_old_set_gives_only_the_keys_in_which_the_node_differed() {
+        use serde_json::json;
+        let versions = || KubeletVersions {
+            own: json!({ "maxPods": 150, "cpuManagerPolicy": "static", "serializeImagePulls": true }),
+            usual: json!({ "maxPods": 110, "serializeImagePulls": true }),
+            current: json!({ "maxPods": 110, "serializeImagePulls": false, "podPidsLimit": 4096 }),
+        };
+        let wanted = |pods: u32| json!({ "maxPods": pods, "cpuManagerPolicy": "static", "serializeImagePulls": false, "podPidsLimit": 4096 });
+
+        assert_eq!(versions().merge(&Json::Null), Some(wanted(150)));
+        assert_eq!(
+            versions().merge(&json!({ "maxPods": 160 })),
+            Some(wanted(160))
+        );
+    }
 
     #[test]
     fn only_what_set_the_node_apart_is_kept() {
