@@ -196,6 +196,24 @@ pub(super) fn has_packages(site: &ClusterSite, host: &str) -> Result<bool, StepF
     Ok(packages.is_some_and(|packages| packages != "" && packages != serde_json::json!([])))
 }
 
+/// `others`: the versions of the other nodes with the template's role. Half-way through an upgrade, their programs differ for a good reason.
+fn describe_lone_programs(
+    name: &str,
+    version: &str,
+    others: &[&str],
+    programs: &[String],
+) -> String {
+    let programs = programs.join(", ");
+    match others.first() {
+        Some(other) if !others.contains(&version) => format!(
+            "the new node gets {version} from {name}; the other nodes that were compared run {other}, so these are copied unchecked: {programs}"
+        ),
+        _ => format!(
+            "make sure that nobody has tampered with {name}, because these differ from the other nodes that were compared: {programs}"
+        ),
+    }
+}
+
 /// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
 fn describe_comparison(
     choice: &TemplateChoice,
@@ -206,9 +224,20 @@ fn describe_comparison(
     let name = name_of(choice.index);
     let mut notes = Vec::new();
     if read.len() > 1 && !choice.programs.is_empty() {
-        notes.push(format!(
-            "make sure that nobody has tampered with {name}, because these differ from the other nodes that were compared: {}",
-            choice.programs.join(", ")
+        let template = &read[choice.index].0;
+        let is_peer = |host: &String| {
+            host != name && control_plane_hosts.contains(host) == control_plane_hosts.contains(name)
+        };
+        let peers = read
+            .iter()
+            .map(|(peer, _)| peer)
+            .filter(|peer| is_peer(&peer.remote.name));
+        let versions: Vec<&str> = peers.map(|peer| peer.version.as_str()).collect();
+        notes.push(describe_lone_programs(
+            name,
+            &template.version,
+            &versions,
+            &choice.programs,
         ));
     }
     match &choice.settings {
@@ -255,4 +284,18 @@ fn describe_comparison(
         }
     }
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_skew_is_not_called_tampering() {
+        let describe = |others: &[&str]| {
+            describe_lone_programs("node2", "v1.33.4", others, &["/usr/bin/kubelet".to_owned()])
+        };
+        assert!(describe(&["v1.34.3"]).contains("run v1.34.3"));
+        assert!(describe(&["v1.34.3", "v1.33.4"]).contains("tampered"));
+    }
 }
