@@ -8,6 +8,8 @@
 #   tag kubeconfigs  write another server into the kubeconfigs; what reads them restarts as in restart.yml
 #   tag balancer     take over the new settings of the local nginx or haproxy; kopsrun makes it read them, and checks that it answers
 #   tag keepalived   reload keepalived, after kopsrun has changed its list of peers
+# On a new control-plane node, last:
+#   tag start-keepalived  enable and start keepalived, if the others run it
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
 # To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/playbooks.md).

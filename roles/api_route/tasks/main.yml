@@ -55,3 +55,11 @@
   command:
     argv: [systemctl, try-reload-or-restart, keepalived]
   tags: keepalived
+
+- name: Enable and start keepalived
+  systemd:
+    name: keepalived.service
+    state: restarted
+    enabled: true
+    daemon_reload: true
+  tags: start-keepalived

@@ -27,6 +27,10 @@ node_links: []
 # Users and groups that must exist because they own files.
 node_users: []
 node_groups: []
+# Directories that other users must not enter: path, mode, owner, group.
+node_directories: []
+# By name, the addresses of API endpoints that a healthy node has in /etc/hosts.
+node_host_entries: {}
 # Services, in start order.
 node_services: [kubelet]
 # The configuration file for `kubeadm join`. Only root can read it.

@@ -79,3 +79,27 @@
   loop: "{{ node_links }}"
   loop_control:
     label: "{{ item.path }}"
+
+# `file` gives its mode to each parent that it makes.
+- name: Create the parents of private directories
+  file:
+    path: "{{ item }}"
+    state: directory
+  loop: "{{ node_directories | map(attribute='path') | map('dirname') | unique | list }}"
+
+- name: Create the directories that a healthy node closes to other users
+  file:
+    path: "{{ item.path }}"
+    state: directory
+    mode: "{{ item.mode }}"
+    owner: "{{ item.owner }}"
+    group: "{{ item.group }}"
+  loop: "{{ node_directories }}"
+  loop_control:
+    label: "{{ item.path }}"
+
+- name: Add the API endpoint to /etc/hosts
+  lineinfile:
+    path: /etc/hosts
+    line: "{{ item.value }} {{ item.key }}"
+  loop: "{{ node_host_entries | dict2items }}"

@@ -19,6 +19,8 @@ pub const ADMIN_KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
 pub const SUPER_ADMIN_KUBECONFIG: &str = "/etc/kubernetes/super-admin.conf";
 pub const CONTROLLER_MANAGER_KUBECONFIG: &str = "/etc/kubernetes/controller-manager.conf";
 pub const SCHEDULER_KUBECONFIG: &str = "/etc/kubernetes/scheduler.conf";
+/// Installers copy [`ADMIN_KUBECONFIG`] here, and kubespray's later runs need it.
+pub const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 
@@ -32,6 +34,10 @@ pub const KUBEADM_PATCHES: &str = "/etc/kubernetes/kopsrun-patches";
 pub const ENCRYPTION_DIR: &str = "/etc/kubernetes/encryption";
 /// Where kubespray keeps what it gives to kubeadm.
 pub const KUBEADM_CONFIG: &str = "/etc/kubernetes/kubeadm-config.yaml";
+
+/// kubespray's wrapper that gives etcdctl the host's certificates.
+pub const ETCDCTL_SCRIPT: &str = "/usr/local/bin/etcdctl.sh";
+pub const KEEPALIVED_CONFIG: &str = "/etc/keepalived/keepalived.conf";
 
 pub const KUBELET_UNIT: &str = "kubelet.service";
 pub const ETCD_UNIT: &str = "etcd.service";

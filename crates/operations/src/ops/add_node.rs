@@ -229,6 +229,11 @@ impl AddOptions {
                 });
                 NodeParts {
                     move_clients: routes.move_clients(),
+                    keepalived: routes.update_keepalived().followed_by(
+                        self.find_plane(cx)
+                            .map(|plane| routes.start_keepalived(cx, plane))
+                            .unwrap_or_default(),
+                    ),
                     balancers: PlanPart::from_steps(balancers.map(UpdateBalancers::step)),
                     ..joining
                         .as_ref()

@@ -12,12 +12,13 @@ use crate::facts::node;
 use crate::facts::urls::{host_and_port, is_loopback};
 use futures::future::join_all;
 use kopsrun_cluster::kube::{KubeClient, PORT};
-use kopsrun_cluster::machine::layout::KUBE_DIR;
+use kopsrun_cluster::machine::layout::{KEEPALIVED_CONFIG, KUBE_DIR, MANIFESTS};
 use kopsrun_cluster::machine::{ComponentState, MachineModel};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_health::api_server;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 /// Prints addresses only: the keys in kubeconfigs stay on their host.
@@ -27,6 +28,9 @@ s=$(server "$1"); echo "kubelet $s"; s=${s#*://}
 s=${s%:*}; s=${s#\[}; getent ahosts "${s%]}" | sed 's/ .*//; s/^/resolves /'
 sed -nE 's/^\s*server\s+(\S+\s+)?(\S+:[0-9]+).*/backend \2/p' /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg 2>/dev/null
 [ ! -e $due ] || echo "restart due"
+held() { grep -oE '([0-9]+\.){3}[0-9]+|[0-9a-f]+:[0-9a-f]*:[0-9a-f:]+' "$1" | sed 's/^/held /'; }
+[ ! -e $keepalived ] || ! systemctl is-active -q keepalived || { echo "holder keepalived"; held $keepalived; }
+for f in $manifests/kube-vip.y*ml; do [ ! -e "$f" ] || { echo "holder kube-vip"; held "$f"; }; done
 exit 0"#;
 /// Lists the kubeconfigs that were changed, until their readers have restarted.
 pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
@@ -35,6 +39,13 @@ pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 const PATIENCE: Duration = Duration::from_secs(4);
 /// How many workers of a big cluster `status` asks.
 const SAMPLES: usize = 3;
+
+/// The program with which a node can hold a virtual IP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AddressHolder {
+    Keepalived,
+    KubeVip,
+}
 
 /// What one node knows.
 #[derive(Clone)]
@@ -51,6 +62,9 @@ pub(crate) struct NodeRoute {
     pub(crate) servers: BTreeSet<String>,
     /// A run was killed after it had changed kubeconfigs, before their programs read them.
     pub(crate) restart_due: bool,
+    pub(crate) holder: Option<AddressHolder>,
+    /// The IP addresses in the holder's settings.
+    held: BTreeSet<String>,
 }
 
 /// All that the inventory calls a host.
@@ -89,7 +103,9 @@ impl NodeRoute {
         let machine = read_machine(&remote).await?;
         let paths =
             Vec::from_iter(list_kubeconfigs(&machine).iter().map(|path| quote(path))).join(" ");
-        let script = format!("due={CHANGED_KUBECONFIGS}; set -- {paths} {KUBE_DIR}/*.conf\n{READ}");
+        let script = format!(
+            "due={CHANGED_KUBECONFIGS} keepalived={KEEPALIVED_CONFIG} manifests={MANIFESTS}; set -- {paths} {KUBE_DIR}/*.conf\n{READ}"
+        );
         let text = remote.script(&script).await?;
         let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
         let kubelet = all("kubelet ").find_map(host_and_port);
@@ -111,11 +127,23 @@ impl NodeRoute {
                 .map(|(host, _)| host)
                 .collect(),
             restart_due: all("restart ").next().is_some(),
+            holder: all("holder ").next().map(|name| match name {
+                "keepalived" => AddressHolder::Keepalived,
+                _ => AddressHolder::KubeVip,
+            }),
+            held: all("held ").map(str::to_owned).collect(),
             kubeconfig: machine.kubelet_kubeconfig(),
             remote,
             kubelet,
             targets,
         })
+    }
+
+    /// It can hold a virtual IP at which one of `routes` asks for the API. One for an ingress or a Service doesn't count.
+    pub(crate) fn can_hold_endpoint(&self, site: &ClusterSite, routes: &[Self]) -> bool {
+        routes
+            .iter()
+            .any(|route| !route.targets.is_disjoint(&self.held) && route.is_external(site))
     }
 
     /// An API server is ready where the kubelet asks.
@@ -298,7 +326,55 @@ fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
         ..=3 => format!("API endpoint of {}: {way}", hosts.join(", ")),
         count => format!("API endpoint of {count} nodes: {way}"),
     };
-    ways.into_iter().map(line).collect()
+    let holders = VirtualIpHolders::count(site, routes).map(|holders| holders.to_string());
+    ways.into_iter().map(line).chain(holders).collect()
+}
+
+/// The control-plane nodes that can hold the virtual IP by which nodes reach the API, and those that can't.
+pub(crate) struct VirtualIpHolders {
+    able: Vec<String>,
+    pub(crate) unable: Vec<String>,
+    /// All control-plane hosts, also those that weren't read.
+    total: usize,
+}
+
+impl VirtualIpHolders {
+    /// None: the control plane holds no virtual IP that a node uses.
+    pub(crate) fn count(site: &ClusterSite, routes: &[NodeRoute]) -> Option<Self> {
+        let hosts = groups::control_plane_hosts(site);
+        let list = |can_hold: bool| -> Vec<String> {
+            let chosen = routes
+                .iter()
+                .filter(|route| route.can_hold_endpoint(site, routes) == can_hold);
+            let names = chosen.map(|route| route.remote.name.clone());
+            names.filter(|name| hosts.contains(name)).collect()
+        };
+        let holders = Self {
+            able: list(true),
+            unable: list(false),
+            total: hosts.len(),
+        };
+        (!holders.able.is_empty()).then_some(holders)
+    }
+}
+
+impl fmt::Display for VirtualIpHolders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "virtual IP: {} of {} control-plane nodes can hold it ({})",
+            self.able.len(),
+            self.total,
+            self.able.join(", ")
+        )?;
+        match self
+            .total
+            .saturating_sub(self.able.len() + self.unable.len())
+        {
+            0 => Ok(()),
+            unread => write!(f, "; {unread} did not answer"),
+        }
+    }
 }
 
 /// The URL to which the cluster sends new nodes, unless each has a balancer of its own.

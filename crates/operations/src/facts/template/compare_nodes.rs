@@ -11,6 +11,7 @@ use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::layout::{
     ADMIN_KUBECONFIG, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG, SUPER_ADMIN_KUBECONFIG,
 };
+use kopsrun_cluster::machine::layout::{ETCDCTL_SCRIPT, KEEPALIVED_CONFIG, ROOT_KUBECONFIG};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,7 +198,13 @@ impl NodeSoftware<'_> {
                 .files
                 .values()
                 .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(path)),
-            KUBEADM_CONFIG | ADMIN_KUBECONFIG | SUPER_ADMIN_KUBECONFIG => !self.is_plane,
+            KUBEADM_CONFIG
+            | ADMIN_KUBECONFIG
+            | SUPER_ADMIN_KUBECONFIG
+            | ROOT_KUBECONFIG
+            | ETCDCTL_SCRIPT => !self.is_plane,
+            // Each holder of the virtual IP has its own priority and peers.
+            KEEPALIVED_CONFIG => !self.is_plane,
             _ => {
                 !(self.is_plane
                     && [".srl", ".old", ".csr"]

@@ -8,6 +8,7 @@ use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use crate::engine::StepFailure;
 use crate::engine::host_files;
 use crate::facts::api_route::endpoint_change::EndpointChange;
+use crate::facts::host::has_path;
 use crate::facts::machine::{check_node_layout, list_named_files};
 use crate::facts::node::rewrite_settings::{NodeNames, read_node_names};
 use constcat::concat;
@@ -19,6 +20,7 @@ use kopsrun_cluster::machine::layout::{
     ADMIN_KUBECONFIG, KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG,
     KUBEADM_KUBELET_CONFIG, KUBESPRAY_ETCD_DIR, MANIFESTS, UNIT_DIRECTORY,
 };
+use kopsrun_cluster::machine::layout::{ETCDCTL_SCRIPT, KEEPALIVED_CONFIG, ROOT_KUBECONFIG};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +42,8 @@ const MORE: [&str; 5] = [
 ];
 /// kubespray's `auto_renew_certificates`: a timer, its service and a script.
 const RENEWAL: &str = "k8s-certs-renew";
+/// The load balancer and the virtual IP of kubeadm's guide, where they are services of a control-plane node.
+const ENDPOINT_SERVICES: [&str; 2] = ["haproxy", "keepalived"];
 /// Settings name files and directories below these; all else belongs to the machine.
 const OWN: &[&str] = &[
     concat!(KUBE_DIR, "/"),
@@ -135,6 +139,10 @@ impl TemplateNode {
         if let Some(runtime) = runtime {
             add_runtime(&remote, runtime, &of_runtime, &mut query).await?;
         }
+        let mut balancer = None;
+        if plane {
+            balancer = add_endpoint_services(&remote, &mut query).await?;
+        }
         let system = NodeSystem::read(&remote, &query).await?;
         let kubeconfig_path = machine.kubelet_kubeconfig();
         let mut paths = system.settings.clone();
@@ -154,7 +162,7 @@ impl TemplateNode {
         if plane {
             paths.extend(PATHS.iter().map(|&path| path.to_owned()));
             paths.extend(machine.components.iter().flat_map(list_named_files));
-            paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG].map(str::to_owned));
+            paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG, ETCDCTL_SCRIPT].map(str::to_owned));
         }
         let mut files = fetch(&remote, &paths).await?;
         // What they name in their turn: a manifest its directories, the kubelet's settings an authority.
@@ -167,6 +175,20 @@ impl TemplateNode {
         if first_worker {
             // The kubelet's settings name the whole directory of pods.
             files.retain(|path, _| is_for_it(path));
+        }
+        // Root's own file may have the keys of other clusters, so the new node gets a copy of the administrator's.
+        if plane
+            && let Some(admin) = files.get(ADMIN_KUBECONFIG).cloned()
+            && has_path(&remote, ROOT_KUBECONFIG).await?
+        {
+            let root = || "root".to_owned();
+            let copy = HostFile {
+                mode: 0o600,
+                owner: root(),
+                group: root(),
+                ..admin
+            };
+            files.insert(ROOT_KUBECONFIG.to_owned(), copy);
         }
         // Each node has its own way in.
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
@@ -192,7 +214,7 @@ impl TemplateNode {
             services: (services.iter().map(|&name| name.to_owned()))
                 .filter(|name| is_running(name))
                 .collect(),
-            units: units.chain(timer).collect(),
+            units: units.chain(timer).chain(balancer).collect(),
             version: kubelet_version(node).to_owned(),
             is_plane: plane,
             system,
@@ -296,6 +318,46 @@ fn build_query<'a>(
     }
     query.files.retain(|path| !belongs_to_machine(path));
     query
+}
+
+/// Adds the programs and settings of those [`ENDPOINT_SERVICES`] that run. Returns haproxy's unit, which may start before the kubelet.
+/// keepalived must not: it would take the virtual IP to a node without an API server.
+async fn add_endpoint_services(
+    remote: &RemoteHost,
+    query: &mut SystemQuery,
+) -> Result<Option<String>, StepFailure> {
+    let argv = [&["systemctl", "is-active"][..], &ENDPOINT_SERVICES].concat();
+    let states = remote.query(&argv).await?.output;
+    let services = ENDPOINT_SERVICES.into_iter().zip(states.lines());
+    let running: Vec<&str> = services
+        .filter(|(_, state)| *state == "active")
+        .map(|(name, _)| name)
+        .collect();
+
+    for name in &running {
+        query.commands.insert((*name).to_owned());
+        query.files.extend([
+            format!("/etc/{name}"),
+            format!("/etc/default/{name}"),
+            format!("/etc/sysconfig/{name}"),
+            format!("{UNIT_DIRECTORY}/{name}.service"),
+            format!("{UNIT_DIRECTORY}/{name}.service.d"),
+        ]);
+    }
+    if running.contains(&"keepalived") {
+        // Its checks and notifications are scripts.
+        for file in host_files::files(remote, &[KEEPALIVED_CONFIG])
+            .await?
+            .values()
+        {
+            let text = String::from_utf8_lossy(file.bytes.expose());
+            let scripts = list_paths(&text).filter(|path| !path.starts_with("/etc/keepalived/"));
+            query.named.extend(scripts.map(str::to_owned));
+        }
+    }
+    Ok(running
+        .contains(&"haproxy")
+        .then(|| "haproxy.service".to_owned()))
 }
 
 /// Its settings, and all that they name.

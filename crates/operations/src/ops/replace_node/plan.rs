@@ -58,7 +58,10 @@ impl ReplaceOptions {
             };
             parts.balancers = PlanPart::from_steps([balancers.step()]);
         }
-        parts.keepalived = found.routes.update_keepalived();
+        parts.keepalived = found
+            .routes
+            .update_keepalived()
+            .followed_by(found.routes.start_keepalived(cx, new));
         parts.after_hook = hooks::plan_part(&self.hooks, HookMoment::After, cx, (COMMAND, new));
         parts
     }

@@ -148,6 +148,13 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             .into_iter()
             .flatten(),
         );
+        if let Some(holders) = api_route::VirtualIpHolders::count(site, &routes) {
+            findings.extend(holders.unable.iter().map(|host| {
+                let message = format!("neither keepalived nor kube-vip runs here; {holders}");
+                DoctorFinding::new(host, "route", FindingState::Warning, message)
+                    .advise("set it up as on the other control-plane nodes, or start it: systemctl enable --now keepalived")
+            }));
+        }
         // The first question came while all other checks ran on that host, and an API server gives etcd only two seconds.
         let doubted = control_plane_hosts
             .iter()

@@ -3,13 +3,14 @@
 use super::join_context::NewNode;
 use super::machine_plan::MachinePlan;
 use super::plan::MachineFacts;
-use super::{ReplacedNode, node_names};
+use super::{ReplacedNode, endpoint_access, node_names};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
 use crate::facts::node::kubeconfig;
 use crate::facts::template::template_node::TemplateNode;
+use crate::facts::urls::url_host;
 use crate::facts::{api_route, node};
 use crate::steps::inspect_machine::{self, NewMachineInspection};
 use crate::steps::labels_taints::NodeMarks;
@@ -66,6 +67,7 @@ pub(super) async fn read_machine(
     let look = NewMachineInspection::read_from(&remote).await?;
     let marks = marks.clone().with_inventory(site, host);
     let new_node = NewNode {
+        host_entries: endpoint_access::find_missing_entries(peer, &remote).await?,
         host: host.to_owned(),
         who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,
@@ -90,9 +92,17 @@ pub(super) async fn read_machine(
         .hint(format!("correct the address of {host} in the inventory")));
     }
     let no_api = match kubeconfig::value(&peer.kubeconfig, "server") {
-        Some(server) => inspect_machine::can_reach_api(&new_node.remote, &server)
-            .await
-            .err(),
+        Some(mut server) => {
+            for (name, address) in &new_node.host_entries {
+                server = server.replace(
+                    &format!("//{name}:"),
+                    &format!("//{}:", url_host(&address.to_string())),
+                );
+            }
+            inspect_machine::can_reach_api(&new_node.remote, &server)
+                .await
+                .err()
+        }
         None => None,
     };
     let wrong_hostname = match provisioner {

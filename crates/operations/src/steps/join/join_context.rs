@@ -1,5 +1,6 @@
 //! What is done to a machine until it is a node that takes pods.
 
+use super::endpoint_access::HostEntries;
 use super::machine_plan::MachinePlan;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -34,6 +35,8 @@ pub(super) struct NewNode {
     pub(super) inspection: NewMachineInspection,
     pub(super) marks: NodeMarks,
     pub(super) plan: MachinePlan,
+    /// What its `/etc/hosts` gets.
+    pub(super) host_entries: HostEntries,
     /// This run has proven it.
     pub(super) is_prepared: AtomicBool,
 }

@@ -14,7 +14,7 @@ use crate::facts::template::container_runtime::list_paths;
 use crate::facts::template::machine_identity::{WitnessFile, rewrite_file};
 use crate::facts::template::node_files::{NodeFile, files_to_copy, is_verbatim};
 use crate::facts::template::node_system::{
-    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SystemQuery, USUAL_SYSCTLS,
+    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SystemQuery, USUAL_SYSCTLS, is_plain_word,
 };
 use crate::steps::inspect_machine::INSTALL_MODULES;
 use crate::steps::provisioner::NodeProvisioner;
@@ -35,6 +35,7 @@ const NEEDED_MODULES: [&str; 5] = ["overlay", "br_netfilter", "ip_vs", "nf_connt
 #[derive(Debug, Default)]
 pub(super) struct MachinePlan {
     pub(super) files: Vec<NodeFile>,
+    pub(super) directories: Vec<PrivateDirectory>,
     pub(super) programs: Vec<NodeProgram>,
     pub(super) packages: PackagePlan,
     /// The packages of the commands that it lacks.
@@ -42,7 +43,58 @@ pub(super) struct MachinePlan {
     pub(super) notes: Vec<String>,
 }
 
+/// A directory of the template that other users can't enter.
+#[derive(Debug, serde::Serialize)]
+pub(super) struct PrivateDirectory {
+    path: String,
+    /// In octal.
+    mode: String,
+    pub(super) owner: String,
+    pub(super) group: String,
+}
+
 impl JoinContext {
+    /// Of the directories in which `files` lie. Any other is made with the mode 0755.
+    async fn read_private_directories(
+        &self,
+        files: &[NodeFile],
+    ) -> Result<Vec<PrivateDirectory>, StepFailure> {
+        let parents: BTreeSet<&str> = files
+            .iter()
+            .filter_map(|file| Some(file.path().rsplit_once('/')?.0))
+            .collect();
+        let argv = ["stat", "-L", "-c", "%a %U %G %n", "--"]
+            .into_iter()
+            .chain(parents.iter().copied());
+        let rows = self
+            .peer
+            .remote
+            .query(&argv.collect::<Vec<_>>())
+            .await?
+            .output;
+
+        let directories = rows.lines().filter_map(|row| {
+            let [mode, owner, group, path] = row.splitn(4, ' ').collect::<Vec<_>>()[..] else {
+                return None;
+            };
+            // The template may only close a directory to others, never open one.
+            let is_private = ["700", "750", "710"].contains(&mode);
+            let is_known = parents.contains(path)
+                && [owner, group]
+                    .iter()
+                    .all(|name| is_plain_word(name) && *name != "UNKNOWN");
+            // A link is made by its own task, and its target has an entry too.
+            let is_link = self.peer.system.links.contains_key(path);
+            (is_private && is_known && !is_link).then(|| PrivateDirectory {
+                path: path.to_owned(),
+                mode: format!("0{mode}"),
+                owner: owner.to_owned(),
+                group: group.to_owned(),
+            })
+        });
+        Ok(directories.collect())
+    }
+
     /// Gives each new node its plan. Returns the notes for the operator.
     pub(super) async fn plan_machines(
         &mut self,
@@ -91,6 +143,13 @@ impl JoinContext {
             ..MachinePlan::default()
         };
         plan.files = self.plan_files(new_node, saved, &mut plan.notes).await?;
+        self.adapt_virtual_ip(new_node, &mut plan.files).await?;
+        plan.directories = self.read_private_directories(&plan.files).await?;
+        for (name, address) in &new_node.host_entries {
+            plan.notes.push(format!(
+                "{host} gets the API endpoint in /etc/hosts: {address} {name}"
+            ));
+        }
         if has_packages(&self.cx.site, host)? && self.bundles.for_host(host).is_none() {
             plan.programs.retain(|one| {
                 template.owner(&one.path).is_none()
@@ -301,7 +360,11 @@ impl JoinContext {
             .iter()
             .map(|one| &*one.path)
             .chain(files.iter().map(NodeFile::path));
-        for path in paths.filter(|path| !path.starts_with("/etc/") && !path.starts_with("/var/")) {
+        for path in paths.filter(|path| {
+            !["/etc/", "/var/", "/root/"]
+                .iter()
+                .any(|writable| path.starts_with(writable))
+        }) {
             require(
                 format!(
                     "f={}; d=$f; until [ -e \"$d\" ]; do d=${{d%/*}}; d=${{d:-/}}; done; [ \"$d\" = \"$f\" ] || [ -w \"$d\" ]",

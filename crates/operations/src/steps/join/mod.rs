@@ -5,6 +5,7 @@ mod check_ports;
 mod check_rules;
 mod choose_template;
 mod collect_facts;
+mod endpoint_access;
 #[cfg(test)]
 mod findings_for_tests;
 mod inherited_marks;

@@ -4,9 +4,10 @@ use super::keepalived_peers::PeerChange;
 use super::move_endpoint::EndpointMove;
 use super::{RouteFindings, virtual_address};
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
-use crate::facts::api_route::{NodeRoute, cluster_endpoint, read_all};
+use crate::facts::api_route::{AddressHolder, NodeRoute, cluster_endpoint, read_all};
 use crate::facts::node::{self, api};
 use crate::facts::urls::host_and_port;
 use kopsrun_cluster::kube::{self, KubeClient};
@@ -42,9 +43,18 @@ pub(crate) async fn observe(
             ));
         }
     }
+    let control_plane_hosts = groups::control_plane_hosts(&cx.site);
+    let has_keepalived = routes.iter().any(|route| {
+        route.holder == Some(AddressHolder::Keepalived)
+            && control_plane_hosts.contains(&route.remote.name)
+    });
+    let peers = PeerChange::new(cx, leaving, coming);
+    let keepalived = peers.is_needed().await.then(|| Arc::new(peers));
     let Some(plane) = leaving else {
         return Ok(RouteFindings {
             notes,
+            keepalived,
+            has_keepalived,
             ..RouteFindings::default()
         });
     };
@@ -75,12 +85,12 @@ pub(crate) async fn observe(
         // The machine that has its name is the successor.
         None
     };
-    let peers = PeerChange::new(cx, plane, coming);
     Ok(RouteFindings {
         notes,
         virtual_address,
         endpoint: endpoint.map(Arc::new),
-        keepalived: peers.is_needed().await.then(|| Arc::new(peers)),
+        keepalived,
+        has_keepalived,
     })
 }
 
@@ -91,7 +101,15 @@ fn foreign_balancers(
     old: &BTreeSet<String>,
 ) -> Vec<String> {
     let mut balancers = Vec::new();
-    if (routes.iter()).any(|route| route.is_external(site) && !route.targets.is_subset(old)) {
+    // A virtual IP that the nodes hold themselves leads to their own load balancers, which kopsrun updates.
+    let is_own = routes
+        .iter()
+        .any(|route| route.can_hold_endpoint(site, routes));
+    if !is_own
+        && routes
+            .iter()
+            .any(|route| route.is_external(site) && !route.targets.is_subset(old))
+    {
         balancers.push("the external load balancer".to_owned());
     }
     let hosts: Vec<&str> = routes

@@ -29,7 +29,8 @@ impl RouteFindings {
                     new: "10.0.0.1".to_owned(),
                 },
             })),
-            keepalived: Some(Arc::new(PeerChange::new(cx, plane, None))),
+            keepalived: Some(Arc::new(PeerChange::new(cx, Some(plane), None))),
+            ..Self::default()
         }
     }
 }

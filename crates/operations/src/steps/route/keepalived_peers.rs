@@ -1,6 +1,6 @@
 //! keepalived without multicast names the other nodes in `unicast_peer`. On the nodes that stay, that follows the control plane.
 //!
-//! It comes last, when the node has left for good: a keepalived that hears no peer takes the virtual address, beside its holder.
+//! It comes last, when a node has left for good or has joined: a keepalived that hears no peer takes the virtual address, beside its holder.
 
 use super::STEP_FILE;
 use crate::engine::RunContext;
@@ -13,17 +13,17 @@ use crate::facts::node;
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-const FILE: &str = "/etc/keepalived/keepalived.conf";
 /// Is there from before the file changes until keepalived has read it, for a run that is killed in between.
 const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
 
 pub(super) struct PeerChange {
     cx: RunContext,
-    /// Its own settings stay as they are.
-    leaving: String,
+    /// Its own settings stay as they are. None: a node only joins.
+    leaving: Option<String>,
     /// The machine of that name is the one that leaves, not its successor.
     is_old_machine: bool,
     old: BTreeSet<String>,
@@ -31,10 +31,16 @@ pub(super) struct PeerChange {
 }
 
 pub(super) fn step(change: &Arc<PeerChange>) -> SharedStep {
-    StepDefinition::new("keepalived-peers", check, run)
-        .title(format!("Remove {} from the keepalived peers", change.leaving))
-        .sentence("stop keepalived on it, then update unicast_peer on the other control-plane nodes, one at a time")
-        .bind_context(change)
+    let step = StepDefinition::new("keepalived-peers", check, run);
+    let step = match &change.leaving {
+        Some(leaving) => step
+            .title(format!("Remove {leaving} from the keepalived peers"))
+            .sentence("stop keepalived on it, then update unicast_peer on the other control-plane nodes, one at a time"),
+        None => step
+            .title("Add the new node to the keepalived peers")
+            .sentence("update unicast_peer on the other control-plane nodes, one at a time"),
+    };
+    step.bind_context(change)
 }
 
 async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
@@ -45,8 +51,11 @@ async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(change: &PeerChange) -> Result<(), StepFailure> {
-    if change.is_old_machine && change.cx.site.host(&change.leaving).await.is_ok() {
-        super::virtual_address::stop(&change.cx, &change.leaving).await?;
+    if let Some(leaving) = &change.leaving
+        && change.is_old_machine
+        && change.cx.site.host(leaving).await.is_ok()
+    {
+        super::virtual_address::stop(&change.cx, leaving).await?;
     }
     for (remote, file, text) in change.outdated_files().await {
         let [mode, owner, group] = &file.rights();
@@ -54,7 +63,12 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
             .write(RELOAD_DUE, b"", ["0644", "0", "0"], false)
             .await?;
         remote
-            .write(FILE, text.as_bytes(), [mode, owner, group], false)
+            .write(
+                KEEPALIVED_CONFIG,
+                text.as_bytes(),
+                [mode, owner, group],
+                false,
+            )
             .await?;
         let step_file = change.cx.step_file(STEP_FILE);
         step_file.run(&remote.name, "keepalived", vars([])).await?;
@@ -64,17 +78,23 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
 }
 
 impl PeerChange {
-    pub(super) fn new(cx: &RunContext, leaving: LeavingPlane<'_>, coming: Option<&str>) -> Self {
+    pub(super) fn new(
+        cx: &RunContext,
+        leaving: Option<LeavingPlane<'_>>,
+        coming: Option<&str>,
+    ) -> Self {
         Self {
             cx: cx.clone(),
-            leaving: leaving.host.to_owned(),
-            is_old_machine: leaving.former.is_empty(),
-            old: leaving.names(&cx.site),
+            leaving: leaving.map(|plane| plane.host.to_owned()),
+            is_old_machine: leaving.is_some_and(|plane| plane.former.is_empty()),
+            old: leaving
+                .map(|plane| plane.names(&cx.site))
+                .unwrap_or_default(),
             successor: coming.and_then(|host| node::address(&cx.site, host)),
         }
     }
 
-    /// A node names the one that leaves.
+    /// A node names the one that leaves, or lacks the one that joins.
     pub(super) async fn is_needed(&self) -> bool {
         !self.outdated_files().await.is_empty()
     }
@@ -82,21 +102,55 @@ impl PeerChange {
     /// With the text that each should have.
     async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
         let mut hosts = groups::control_plane_hosts(&self.cx.site);
-        hosts.retain(|host| *host != self.leaving);
+        hosts.retain(|host| Some(host) != self.leaving.as_ref());
         let look = hosts.iter().map(|host| async move {
             let remote = self.cx.site.host(host).await.ok()?;
-            let mut files = host_files::files(&remote, &[FILE, RELOAD_DUE]).await.ok()?;
-            let file = files.remove(FILE)?;
+            let mut files = host_files::files(&remote, &[KEEPALIVED_CONFIG, RELOAD_DUE])
+                .await
+                .ok()?;
+            let file = files.remove(KEEPALIVED_CONFIG)?;
             let before = str::from_utf8(file.bytes.expose()).ok()?;
-            let text = rewrite_peers(before, &self.old, self.successor.as_deref());
+            let own = node::address(&self.cx.site, host);
+            let successor = self
+                .successor
+                .as_deref()
+                .filter(|new| Some(*new) != own.as_deref());
+            let mut text = rewrite_peers(before, &self.old, successor);
+            if let Some(new) = successor {
+                text = add_peer(&text, new);
+            }
             (text != before || files.contains_key(RELOAD_DUE)).then_some((remote, file, text))
         });
         join_all(look).await.into_iter().flatten().collect()
     }
 }
 
+/// Adds an address to each `unicast_peer` block that lacks it. A node that gets no adverts would take the virtual IP beside its holder.
+pub(crate) fn add_peer(text: &str, address: &str) -> String {
+    let mut parts = text.split("unicast_peer");
+    let mut made = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let block = &part[..part.find('}').unwrap_or_default()];
+        let is_comment = made
+            .rsplit('\n')
+            .next()
+            .is_some_and(|line| line.contains(['#', '!']));
+        made.push_str("unicast_peer");
+        if is_comment
+            || !block.contains('{')
+            || block.split_whitespace().any(|peer| peer == address)
+        {
+            made.push_str(part);
+        } else {
+            let (peers, rest) = part.split_at(block.trim_end().len());
+            made.extend([peers, "\n        ", address, rest]);
+        }
+    }
+    made
+}
+
 /// The last peer of a block stays: without any, keepalived would turn to multicast, or refuse to start.
-fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Option<&str>) -> String {
+pub(crate) fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Option<&str>) -> String {
     let mut parts = text.split("unicast_peer");
     let mut made = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -126,6 +180,17 @@ fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Option<&str>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_joins_is_added_once() {
+        let text = "# unicast_peer { }\nunicast_peer {\n        10.0.0.1\n    }\n";
+        let added = add_peer(text, "10.0.0.7");
+        assert_eq!(
+            added,
+            text.replace("10.0.0.1", "10.0.0.1\n        10.0.0.7")
+        );
+        assert_eq!(add_peer(&added, "10.0.0.7"), added);
+    }
 
     #[test]
     fn only_the_peer_that_leaves_is_changed() {

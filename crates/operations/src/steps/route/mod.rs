@@ -4,13 +4,14 @@ pub(crate) mod balancers;
 mod collect_facts;
 #[cfg(test)]
 mod findings_for_tests;
-mod keepalived_peers;
+pub(crate) mod keepalived_peers;
 pub(crate) mod move_endpoint;
 mod virtual_address;
 
 pub(crate) use collect_facts::observe;
 
 use crate::engine::PlanPart;
+use crate::engine::RunContext;
 use std::sync::Arc;
 
 const STEP_FILE: &str = "api-route.yml";
@@ -23,6 +24,8 @@ pub(crate) struct RouteFindings {
     virtual_address: Option<Arc<virtual_address::AddressHandOver>>,
     endpoint: Option<Arc<move_endpoint::EndpointMove>>,
     keepalived: Option<Arc<keepalived_peers::PeerChange>>,
+    /// Another control-plane node runs keepalived.
+    has_keepalived: bool,
 }
 
 impl RouteFindings {
@@ -33,7 +36,19 @@ impl RouteFindings {
             .ends_with(self.endpoint.as_ref().map(move_endpoint::step))
     }
 
-    /// After it has left for good.
+    /// After a control-plane node has joined, and after [`Self::update_keepalived`].
+    pub(crate) fn start_keepalived(&self, cx: &RunContext, host: &str) -> PlanPart {
+        if !self.has_keepalived {
+            return PlanPart::default();
+        }
+        let holder = virtual_address::NewHolder {
+            cx: cx.clone(),
+            host: host.to_owned(),
+        };
+        PlanPart::from_steps([virtual_address::NewHolder::step(&Arc::new(holder))])
+    }
+
+    /// After a node has left for good, or has joined.
     pub(crate) fn update_keepalived(&self) -> PlanPart {
         PlanPart::from_steps(self.keepalived.as_ref().map(keepalived_peers::step))
     }

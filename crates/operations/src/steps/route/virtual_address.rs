@@ -8,7 +8,7 @@ use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route::NodeRoute;
 use crate::facts::host::{has_path, list_addresses, list_matching};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::layout::{KUBE_DIR, MANIFESTS};
+use kopsrun_cluster::machine::layout::{KEEPALIVED_CONFIG, KUBE_DIR, MANIFESTS};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,12 +53,16 @@ pub(super) fn step(handover: &Arc<AddressHandOver>) -> SharedStep {
         .bind_context(handover)
 }
 
+async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let state = remote
+        .query(&["systemctl", "is-active", "keepalived"])
+        .await?;
+    Ok(state.is_success)
+}
+
 /// keepalived or kube-vip runs.
 async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    Ok(remote
-        .query(&["systemctl", "is-active", "keepalived"])
-        .await?
-        .is_success
+    Ok(runs_keepalived(remote).await?
         || !list_matching(remote, MANIFESTS, "kube-vip.y*ml")
             .await?
             .is_empty())
@@ -66,7 +70,7 @@ async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
 
 /// One of them was stopped, maybe by an earlier run.
 async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    Ok(has_path(remote, "/etc/keepalived/keepalived.conf").await?
+    Ok(has_path(remote, KEEPALIVED_CONFIG).await?
         || !list_matching(remote, KUBE_DIR, "kube-vip.y*ml.stopped")
             .await?
             .is_empty())
@@ -133,4 +137,42 @@ async fn undo(handover: &AddressHandOver) -> Result<String, StepFailure> {
         "{} can hold the virtual IP again",
         handover.leaving.name
     ))
+}
+
+/// A new control-plane node, in a cluster whose others run keepalived.
+pub(super) struct NewHolder {
+    pub(super) cx: RunContext,
+    pub(super) host: String,
+}
+
+impl NewHolder {
+    /// It comes last: by then the node has an API server, and its peers send it their adverts.
+    pub(super) fn step(holder: &Arc<Self>) -> SharedStep {
+        StepDefinition::new("start-keepalived", Self::check, Self::run)
+            .title(format!("Start keepalived on {}", holder.host))
+            .sentence("so that it can hold the virtual IP, as the other control-plane nodes do")
+            .bind_context(holder)
+    }
+
+    async fn check(&self) -> Result<StepCheck, StepFailure> {
+        let remote = self.cx.site.host(&self.host).await?;
+        // kubespray doesn't bring it, and a hook may install it after this step.
+        if !has_path(&remote, KEEPALIVED_CONFIG).await? {
+            return Ok(StepCheck::Done(format!(
+                "nothing to start: {} has no {KEEPALIVED_CONFIG}, so it can't hold the virtual IP until you set keepalived up there",
+                self.host
+            )));
+        }
+        Ok(StepCheck::done_if(
+            runs_keepalived(&remote).await?,
+            "keepalived runs",
+        ))
+    }
+
+    async fn run(&self) -> Result<(), StepFailure> {
+        let step_file = self.cx.step_file(STEP_FILE);
+        step_file
+            .run(&self.host, "start-keepalived", vars([]))
+            .await
+    }
 }

@@ -164,7 +164,15 @@ impl JoinContext {
                 NodeFile::File { rights, .. } => vec![rights],
                 NodeFile::Sibling(s) => vec![&s.rights, &s.key_rights],
             });
-            let owners: BTreeSet<&String> = rights.map(|rights| &rights[index]).collect();
+            let of_directories = new_node
+                .plan
+                .directories
+                .iter()
+                .map(|one| if index == 1 { &one.owner } else { &one.group });
+            let owners: BTreeSet<&String> = rights
+                .map(|rights| &rights[index])
+                .chain(of_directories)
+                .collect();
             let named = |owner: &&&String| **owner != "root" && owner.parse::<u32>().is_err();
             json!(owners.iter().filter(named).collect::<Vec<_>>())
         };
@@ -194,6 +202,8 @@ impl JoinContext {
             ("node_sysctls", json!(system.wanted_sysctls())),
             ("node_modules", json!(Vec::from_iter(system.modules.keys()))),
             ("node_links", json!(links)),
+            ("node_directories", json!(new_node.plan.directories)),
+            ("node_host_entries", json!(new_node.host_entries)),
             (
                 "node_has_bundle",
                 json!(self.bundles.for_host(&new_node.host).is_some()),
