@@ -1,7 +1,7 @@
 ---
 # `kopsrun upgrade` does the following to the nodes of a kubeadm cluster. It runs one tag of this file at a time.
 #
-#   tag stage   on all nodes at once: download the packages without installing them
+#   tag stage   on all nodes at once: add the package source of the new version, and download the packages without installing them
 # Then the control-plane nodes one by one, and the worker nodes in waves:
 #   kopsrun     check that the cluster can spare the node, cordon and drain it
 #   tag swap    run `kubeadm upgrade` and install the new kubelet; etcd is not upgraded

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun upgrade --to v1.34.2 -i inventory.yml --plan
+  kopsrun upgrade --to 1.34 -i inventory.yml --plan
   kopsrun upgrade --to v1.34.2 -i inventory.yml --max-unavailable 10% --max-per-zone 2
   kopsrun upgrade --to v1.34.2 -i inventory.yml --limit node4 --before-node drain-balancer.yml
   kopsrun upgrade --to v1.36.7 -i inventory.yml --via v1.35.11 --etcd-image registry.k8s.io/etcd:3.6.8-0
@@ -26,7 +26,9 @@ use `kopsrun resume`.
 Control-plane nodes go through every minor version. Worker nodes get an
 intermediate version only where the version skew policy requires it.
 
-The host variable `provisioner` selects how the software is installed:
+Nodes that have packages get the package source of the new version. For other
+nodes, set kubespray_dir or kubernetes_programs. The host variable
+`provisioner` overrides that choice:
 - binaries: from the directory kubernetes_programs on the controller
 - kubeadm: from packages
 - kubespray: with the checkout in kubespray_dir
@@ -36,10 +38,10 @@ The host variable `provisioner` selects how the software is installed:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UpgradeArgs {
-    /// Target Kubernetes version
+    /// Target version: 1.35.2, or 1.35 for its newest packages
     #[arg(long, value_name = "VERSION")]
     to: String,
-    /// Release to use for an intermediate minor version (one for each)
+    /// Release for an intermediate minor version (default: its newest packages)
     #[arg(long, value_name = "VERSION", value_delimiter = ',')]
     via: Vec<String>,
     /// Upgrade etcd first, with the binaries in this directory

@@ -103,7 +103,11 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
         .with_known_fault(STORED_LEARNER);
     check.assert_healthy("a replacement");
     if every_step() {
-        it_is_upgraded_by_kubeadm(&lab, &["node2", "node3", "node4", "node5"]);
+        let hosts = ["node2", "node3", "node4", "node5"];
+        for host in hosts {
+            lab.run(&["kubernetes-packages", host]);
+        }
+        it_is_upgraded_by_kubeadm(&lab, &hosts);
         check.assert_healthy("an upgrade");
     }
 }
@@ -113,6 +117,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
 #[ignore = "make test-full, and with every step in make test-long"]
 fn a_control_plane_of_kubeadm_is_upgraded() {
     let lab = cluster("kubeadm-upgrade", &HOSTS);
+    lab.run(&["kubernetes-packages", "node2"]);
     edits_by_hand_stop_an_upgrade(&lab);
     it_is_upgraded_by_kubeadm(&lab, &["node2"]);
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
@@ -333,9 +338,6 @@ fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
         [one] => (*one, "1 node"),
         _ => ("all", "4 nodes"),
     };
-    for host in hosts {
-        lab.run(&["kubernetes-packages", host]);
-    }
     // As Kubernetes' install guide says.
     lab.sh("node2", "apt-mark hold kubeadm kubelet");
     let upgrade = ["upgrade", "--to", NEW, "--yes", "--soak", "0"];

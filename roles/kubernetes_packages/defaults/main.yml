@@ -9,14 +9,19 @@ kubernetes_package_version: "{{ kube_version | regex_replace('^v', '') }}"
 kubernetes_renews_certificates: true
 # Preflight checks of `kubeadm upgrade` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
+# kopsrun sets this: phases of `kubeadm upgrade` that would undo what the operator has done to an add-on.
+kubernetes_skipped_phases: []
 # Where control-plane manifests are saved by version, for a rollback.
 kubernetes_kept: /var/lib/kopsrun/kubernetes
 
-# Has a directory for each minor version. Used only on machines whose packages kopsrun has installed.
+# Has a directory for each minor version. Without this variable in the inventory, an upgrade uses the one that the machine lists.
 # If empty, the machine's own package sources must have the packages.
 kube_package_repository: "https://pkgs.k8s.io/core:/stable:"
+# kopsrun sets this: by host, the repository that has the new version.
+kopsrun_repositories: {}
+kubernetes_repository_base: "{{ kopsrun_repositories[inventory_hostname] | default(kube_package_repository) }}"
 kubernetes_minor: "v{{ kubernetes_package_version.split('.')[:2] | join('.') }}"
-kubernetes_repository: "{{ kube_package_repository | regex_replace('/$', '') }}/{{ kubernetes_minor }}"
+kubernetes_repository: "{{ kubernetes_repository_base | regex_replace('/$', '') }}/{{ kubernetes_minor }}"
 kubernetes_repository_name: "kopsrun-kubernetes-{{ kubernetes_minor }}"
 # With `kube_bundle`, kopsrun puts the packages of a version here, with this script. They stay, for a rollback.
 kubernetes_bundle_installer: "/var/lib/kopsrun/bundle/{{ kube_version }}/install"

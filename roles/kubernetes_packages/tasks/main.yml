@@ -26,7 +26,7 @@
     done
   register: kubernetes_removed
   changed_when: kubernetes_removed.stdout | length > 0
-  when: kubernetes_prepared.stat.exists
+  when: kubernetes_prepared.stat.exists or inventory_hostname in kopsrun_repositories
   tags: stage
 
 - name: Look for the packages of a bundle
@@ -37,7 +37,7 @@
 
 - name: Add the package repository
   import_tasks: repository.yml
-  when: kubernetes_prepared.stat.exists and not kubernetes_bundle.stat.exists
+  when: (kubernetes_prepared.stat.exists or inventory_hostname in kopsrun_repositories) and not kubernetes_bundle.stat.exists
   tags: [stage, stage-back]
   environment: "{{ kopsrun_proxy[inventory_hostname] | default({}) }}"
 

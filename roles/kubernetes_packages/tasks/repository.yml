@@ -1,7 +1,7 @@
 ---
 # Kubernetes has one package repository for each minor version.
 - name: Add the Debian repository of this minor version
-  when: kube_package_repository | length > 0 and ansible_pkg_mgr == 'apt'
+  when: kubernetes_repository_base | length > 0 and ansible_pkg_mgr == 'apt'
   block:
     # apt refuses a repository that is listed with two keys.
     - name: Check whether the machine lists the repository already
@@ -50,4 +50,4 @@
       exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni
     dest: "/etc/yum.repos.d/{{ kubernetes_repository_name }}.repo"
     mode: "0644"
-  when: kube_package_repository | length > 0 and ansible_pkg_mgr != 'apt'
+  when: kubernetes_repository_base | length > 0 and ansible_pkg_mgr != 'apt'

@@ -136,8 +136,16 @@ fn an_edit_by_hand_is_kept_through_the_inventory(lab: &TestLab) {
     }
     let line = "kubeadm_cluster_configuration: {scheduler: {extraArgs: [{name: feature-gates, value: PodLifecycleSleepAction=false}]}}";
     lab.kopsrun(&["apply", "--plan"]).says(2, &[line]);
-    lab.kopsrun(&["upgrade", "--to", NEW, "--without-backup", "--yes"])
-        .says(5, &[line]);
+    lab.run(&["kubernetes-packages", "node1"]);
+    lab.kopsrun(&[
+        "upgrade",
+        "--to",
+        NEW,
+        "--without-backup",
+        "--yes",
+        "--limit=node1",
+    ])
+    .says(5, &[line]);
     let mut variables = audit_variables();
     let flags = json!([{ "name": "feature-gates", "value": "PodLifecycleSleepAction=false" }]);
     variables["kubeadm_cluster_configuration"]["scheduler"]["extraArgs"] = flags;
@@ -153,7 +161,6 @@ fn an_edit_by_hand_is_kept_through_the_inventory(lab: &TestLab) {
 
 fn a_locked_gate_stops_the_upgrade_before_any_drain(cluster: &KubeCluster) {
     let lab = &cluster.0;
-    lab.run(&["kubernetes-packages", "node1"]);
     let upgrade = [
         "upgrade",
         "--to",

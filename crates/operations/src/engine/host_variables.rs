@@ -42,15 +42,6 @@ impl HostVariables {
             ..Self::new(render)
         }
     }
-
-    /// The same variables, with `value` for the hosts that don't set `variable`.
-    pub(crate) fn with_default(&self, variable: Variable<String>, value: &'static str) -> Self {
-        let render = Arc::clone(&self.render);
-        self.with_source(Arc::new(move |host, name| {
-            let default = (name == variable.name()).then(|| value.into());
-            Ok(render(host, name)?.or(default))
-        }))
-    }
 }
 
 impl ClusterSite {

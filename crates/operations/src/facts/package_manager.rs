@@ -5,6 +5,7 @@ use crate::engine::variables;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::proxy;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The roles give apt and dnf the same, for one that starts after the wait.
@@ -44,20 +45,33 @@ mkdir "$work/lists"
 LC_ALL=C apt-get -qq -c "$work/settings" -o Dir::State::Lists="$work/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
   -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >"$work/said" 2>&1 || grep -m 1 '^E:' "$work/said" || true"#;
 
-/// Asks as the installation will, so the package manager's own proxy and certificates count. Without the version, prints `none` and the others.
-/// A mirror may have its list only compressed: then the version isn't known here.
+/// Prints `versions`, and the versions of kubeadm in the repository at `$url`. It asks as the installation will, so the package manager's
+/// own proxy and certificates count. A mirror may have its list only compressed: then nothing is printed.
 const ASK_REPOSITORY: &str = r#"work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ -e /etc/debian_version ]; then
   get() { /usr/lib/apt/apt-helper -o APT::Sandbox::User=root -o Acquire::Retries=0 -o Acquire::http::Timeout=20 download-file "$url/deb/$1" "$work/$1"; }
   get InRelease >/dev/null 2>&1 || get Release >/dev/null || exit
-  ! get Packages >/dev/null 2>&1 || grep -qF "Version: $version-" "$work/Packages" ||
-    echo none $(sed -n '/^Package: kubeadm$/,/^$/s/^Version: \([^-]*\).*/\1/p' "$work/Packages")
+  ! get Packages >/dev/null 2>&1 || echo versions $(sed -n '/^Package: kubeadm$/,/^$/s/^Version: \([^-]*\).*/\1/p' "$work/Packages")
 else
   found=$(dnf -q --setopt=cachedir="$work" --setopt=system_cachedir="$work" --setopt=timeout=20 --setopt=retries=1 --repofrompath="asked,$url/rpm/" \
     --repo=asked --setopt=asked.skip_if_unavailable=False --setopt='disable_excludes=all,*' repoquery --qf '%{version}\n' kubeadm) || exit
-  echo "$found" | grep -qxF "$version" || echo none $found
+  echo versions $found
 fi"#;
+
+/// The same for all sources that the machine lists. One that is broken doesn't hide the others.
+const ASK_OWN_SOURCES: &str = r#"if [ -e /etc/debian_version ]; then
+  apt-get -qq -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >/dev/null 2>&1
+  echo versions $(apt-cache madison kubeadm | awk '{print $3}')
+else
+  echo versions $(dnf -qy --setopt='*.skip_if_unavailable=True' --setopt='disable_excludes=all,*' repoquery --qf '%{version}\n' kubeadm)
+fi"#;
+
+/// Prints the URLs in the machine's sources that end as those of Kubernetes do: `…/v1.34/deb`. Not those with a password, and
+/// none without TLS: the key of another minor version is taken from there.
+const FIND_REPOSITORY: &str = r#"grep -hsv '^[[:space:]]*#' /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources /etc/yum.repos.d/*.repo |
+  grep -oE 'https://[A-Za-z0-9._:/~-]+/v1\.[0-9]+/(deb|rpm)' | grep -viE 'cri-?o'
+exit 0"#;
 
 /// Waits while another program installs packages, as unattended-upgrades does daily. `apt-get update` and downloads would fail at once.
 ///
@@ -155,16 +169,9 @@ pub(crate) async fn check_repository(
     if repository.is_empty() {
         return Ok(());
     }
-    let url = quote(&format!(
-        "{repository}/v{}.{}",
-        version.major, version.minor
-    ));
-    let script = format!("url={url} version={version}\n{ASK_REPOSITORY}");
-    let answer = ask(site, remote, "`kube_package_repository`", &script).await?;
-    if let Some(others) = answer.strip_prefix("none") {
-        let others = std::collections::BTreeSet::from_iter(
-            others.split_whitespace().filter_map(ReleaseVersion::parse),
-        );
+    let what = "`kube_package_repository`";
+    let offered = list_repository(site, remote, (&repository, what), version).await?;
+    if let Some(others) = offered.filter(|offered| !offered.contains(&version)) {
         let others =
             Vec::from_iter(others.iter().rev().take(12).map(ToString::to_string)).join(", ");
         let hint = if others.is_empty() {
@@ -179,6 +186,53 @@ pub(crate) async fn check_repository(
         .hint(hint));
     }
     Ok(())
+}
+
+/// Returns the versions that a repository of Kubernetes has in the directory for the minor version of `version`. `None`: its list can't be
+/// read here. `what` names the repository in a failure.
+pub(crate) async fn list_repository(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+    (repository, what): (&str, &str),
+    version: ReleaseVersion,
+) -> Result<Option<BTreeSet<ReleaseVersion>>, StepFailure> {
+    let url = quote(&format!(
+        "{repository}/v{}.{}",
+        version.major, version.minor
+    ));
+    let answer = ask(site, remote, what, &format!("url={url}\n{ASK_REPOSITORY}")).await?;
+    Ok(parse_versions(&answer))
+}
+
+/// Refreshes the machine's package lists, and returns the versions of Kubernetes in them.
+pub(crate) async fn list_own_sources(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+) -> Result<BTreeSet<ReleaseVersion>, StepFailure> {
+    let answer = ask(site, remote, "its package sources", ASK_OWN_SOURCES).await?;
+    Ok(parse_versions(&answer).unwrap_or_default())
+}
+
+fn parse_versions(answer: &str) -> Option<BTreeSet<ReleaseVersion>> {
+    let words = answer.strip_prefix("versions")?.split_whitespace();
+    Some(words.filter_map(ReleaseVersion::parse).collect())
+}
+
+/// Returns the repository of Kubernetes that the machine lists, without the directory of its minor version.
+pub(crate) async fn find_listed_repository(
+    remote: &RemoteHost,
+) -> Result<Option<String>, StepFailure> {
+    let urls = remote.script(FIND_REPOSITORY).await?;
+    let mut repositories = urls
+        .lines()
+        .filter_map(|url| Some(url.rsplit_once("/v1.")?.0));
+    let is_url = |url: &&str| {
+        url.starts_with("https://")
+            && url
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "._:/~-".contains(c))
+    };
+    Ok(repositories.find(is_url).map(str::to_owned))
 }
 
 async fn ask(

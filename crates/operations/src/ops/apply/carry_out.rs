@@ -7,7 +7,6 @@ use super::{ApplyOptions, collect_facts, leaving_hosts};
 use crate::OperationRequest;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
-use crate::engine::variables;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::configuration::CLUSTER;
 use crate::facts::node;
@@ -151,11 +150,6 @@ impl ApplyContext {
     ) -> Result<RunContext, StepFailure> {
         let mut site = leaving_hosts::include_hosts(&self.cx.site, &list_leaving(facts, actions))?;
         site.shown_plan = None;
-        if facts.has_packages {
-            site.variables = site
-                .variables
-                .with_default(variables::PROVISIONER, "kubeadm");
-        }
         Ok(self.cx.with_site(site))
     }
 

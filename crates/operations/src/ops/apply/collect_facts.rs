@@ -12,7 +12,7 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
-use crate::facts::host::{has_path, read_machine_id, read_package_versions};
+use crate::facts::host::read_machine_id;
 use crate::facts::node::{self, api};
 use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
@@ -21,9 +21,7 @@ use crate::steps::labels_taints::is_plane_taint;
 use crate::steps::{join, maintenance_cordon};
 use futures::future::join_all;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
-use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use kopsrun_cluster::{ClusterView, ObservedMember};
 use kopsrun_journal::RunSummary;
 use serde_json::Value as Json;
@@ -70,7 +68,6 @@ pub(super) async fn read_cluster(
         hosts,
         surplus: leaving_hosts::find_surplus(&live),
         voters: live.view.as_ref().map(ClusterView::voters),
-        has_packages: live.has_packages(spec).await,
     };
     let expiring = renew_certs::find_due_hosts(site, &renew_options(&facts, options), cx).await?;
     for host in &mut facts.hosts {
@@ -243,32 +240,4 @@ impl<'a> LiveCluster<'a> {
             None => NodeHolder::Unknown,
         })
     }
-
-    /// By any control-plane node that answers.
-    async fn has_packages(&self, spec: &ClusterSpec) -> bool {
-        for host in &spec.control_plane_hosts {
-            if node::find(self.site, &self.nodes, host).is_some_and(is_ready)
-                && let Ok(remote) = self.site.host(host).await
-                && let Ok(answer) = is_from_packages(&remote).await
-            {
-                return answer;
-            }
-        }
-        false
-    }
-}
-
-/// kubeadm has set up the kubelet, both are packages, and the runtime is containerd.
-async fn is_from_packages(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    let runtime = async {
-        Ok(remote
-            .query(&["systemctl", "is-active", "containerd"])
-            .await?)
-    };
-    let (has_flags, runtime, packages) = tokio::try_join!(
-        has_path(remote, KUBEADM_FLAGS),
-        runtime,
-        read_package_versions(remote, &["kubeadm", "kubelet"])
-    )?;
-    Ok(has_flags && runtime.is_success && packages.len() == 2)
 }

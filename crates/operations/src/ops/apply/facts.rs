@@ -15,8 +15,6 @@ pub(super) struct DriftFacts {
     pub(super) surplus: Vec<SurplusHost>,
     /// None: the inventory has no etcd hosts.
     pub(super) voters: Option<VoterCount>,
-    /// The cluster was installed with kubeadm's packages.
-    pub(super) has_packages: bool,
     pub(super) settings: SettingsFindings,
 }
 

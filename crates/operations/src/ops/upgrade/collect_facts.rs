@@ -8,6 +8,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
+use crate::facts::etcd::host_members::find_member_host;
 use crate::facts::etcd::status;
 use crate::facts::node::{self, api};
 use crate::steps::drain;
@@ -129,13 +130,10 @@ async fn etcd(site: &ClusterSite) -> (Option<ReleaseVersion>, Option<String>) {
     let oldest = statuses
         .filter_map(|s| ReleaseVersion::parse(&s.version))
         .min();
-    let leader = view.leader.and_then(|id| view.by_id(id));
-    let host = leader.and_then(|leader| {
-        let mut gates = etcd.gates();
-        let gate = gates.find(|gate| gate.settings.name() == Some(leader.member.name.as_str()))?;
-        Some(gate.host_access.host().to_owned())
-    });
-    (oldest, host)
+    (
+        oldest,
+        view.leader.and_then(|id| find_member_host(site, &view, id)),
+    )
 }
 
 /// The nodes that are worked on, by name, with what has to be there again afterwards.
@@ -146,7 +144,7 @@ pub(super) async fn targets(
     selected: &[String],
 ) -> Result<BTreeMap<String, UpgradeTarget>, StepFailure> {
     let looks = plan.nodes().into_iter().cloned().map(|node| async move {
-        site.host(&node.host).await.map_err(|why| {
+        let remote = site.host(&node.host).await.map_err(|why| {
             let why = StepFailure::from(why);
             StepFailure::new(format!("{} is unreachable: {}", node.host, why.message)).hint(
                 format!(
@@ -156,7 +154,7 @@ pub(super) async fn targets(
             )
         })?;
         let target = UpgradeTarget {
-            provisioner: NodeProvisioner::for_upgrade(site, &node.host)?,
+            provisioner: NodeProvisioner::for_upgrade(site, &remote).await?,
             before: node.kubelet,
             node: RollingTarget {
                 name: node.name.clone(),

@@ -28,6 +28,7 @@ async fn run((rollout, version, hosts): &FollowStep) -> Result<String, StepFailu
     let is_begun = nodes.iter().any(maintenance_cordon::is_held);
     rollout.can_go_on(&[], &[], is_begun).await?;
     let software = SoftwareTarget {
+        packages: None,
         keeps_certificates: false,
         cx: &rollout.cx,
         version,

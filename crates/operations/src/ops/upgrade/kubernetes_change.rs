@@ -1,8 +1,11 @@
 //! What `upgrade` does to a node that is drained.
 
 use super::plan::{ObservedNode, VersionPlan};
+use super::provisioner::PackageChoices;
 use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
 use super::{collect_facts, follow_step};
+use super::{package_sources, route};
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::node;
@@ -13,6 +16,7 @@ use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{Node, is_ready};
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
 /// What the cluster knows of how kubeadm has made it.
@@ -34,6 +38,7 @@ pub(super) struct KubernetesChange {
     /// Workers that leave this version out, and have a kubeadm.
     followers: Vec<UpgradeTarget>,
     bundles: OnceLock<BundleSupply>,
+    packages: OnceLock<PackageChoices>,
 }
 
 impl KubernetesChange {
@@ -60,6 +65,7 @@ impl KubernetesChange {
                 .filter(|one| one.provisioner == NodeProvisioner::Kubeadm)
                 .collect(),
             bundles: OnceLock::new(),
+            packages: OnceLock::new(),
             version,
             back,
             keeps_certificates: false,
@@ -83,6 +89,7 @@ impl KubernetesChange {
             version: &self.version,
             first,
             keeps_certificates: self.keeps_certificates,
+            packages: self.packages.get(),
         }
     }
 
@@ -124,6 +131,39 @@ impl KubernetesChange {
         let version = BundleVersion::Required(&self.version);
         let found = BundleSupply::find(&rollout.cx, &hosts, version).await?;
         Ok(self.bundles.get_or_init(|| found).notes())
+    }
+
+    /// Finds the package sources of this version, and returns notes for the plan. Call it after [`Self::find_bundles`].
+    pub(super) async fn find_packages(
+        &self,
+        site: &ClusterSite,
+        skipped_phases: &[String],
+    ) -> Result<Vec<String>, StepFailure> {
+        let version = route::parse_version(&self.version)?;
+        let mut hosts = self.list_package_hosts();
+        hosts.retain(|host| {
+            self.bundles
+                .get()
+                .is_none_or(|bundles| bundles.for_host(host).is_none())
+        });
+        let repositories = package_sources::choose_repositories(site, &hosts, version).await?;
+
+        let is_new_minor = self
+            .targets()
+            .any(|target| target.before.minor != version.minor);
+        let urls: BTreeSet<&String> = repositories.values().filter(|_| is_new_minor).collect();
+        let notes = urls.iter().map(|url| {
+            format!(
+                "the nodes get this package source, with its key: {url}/v{}.{}",
+                version.major, version.minor
+            )
+        });
+        let notes = notes.collect();
+        self.packages.get_or_init(|| PackageChoices {
+            repositories,
+            skipped_phases: skipped_phases.to_vec(),
+        });
+        Ok(notes)
     }
 
     /// Finds what is wrong with step files and hooks while nothing has been changed yet.
@@ -215,9 +255,12 @@ impl NodeChange for KubernetesChange {
             } else {
                 UpgradePart::Swap
             };
-            let provisioner = NodeProvisioner::for_upgrade(&rollout.cx.site, &target.host)?;
+            let planned = self.targets().find(|one| one.node.host == target.host);
+            let planned = planned
+                .ok_or_else(|| StepFailure::new(format!("{} is not in the plan", target.host)))?;
+            let provisioner = &planned.provisioner;
             let mut first = false;
-            if target.plane && provisioner == NodeProvisioner::Kubeadm {
+            if target.plane && *provisioner == NodeProvisioner::Kubeadm {
                 let known = rollout.kube.object(KUBEADM).await?.unwrap_or_default();
                 let known = known["data"]["ClusterConfiguration"].as_str();
                 let line = format!("kubernetesVersion: {}", self.version);

@@ -9,6 +9,7 @@ mod follow_step;
 mod hand_edits;
 mod inspect_machines;
 mod kubernetes_change;
+mod package_sources;
 mod plan;
 mod programs;
 mod provisioner;
@@ -49,7 +50,7 @@ pub const COMMAND: &str = "upgrade";
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpgradeOptions {
-    /// `1.21.0`, with or without a `v`.
+    /// `1.21.0`, or `1.21` for its newest patch release, with or without a `v`.
     pub to: String,
     /// A release of each minor version on the way.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -111,13 +112,14 @@ impl Operation for UpgradeOptions {
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let kube = &node::open(&cx.site).await?;
         lock_cluster(cx).await?;
-        let to = route::parse_version(&self.to)?;
         let mut facts = collect_facts::facts(&cx.site, kube, self).await?;
+        let options = Box::pin(package_sources::complete_versions(&cx.site, &facts, self)).await?;
+        let to = route::parse_version(&options.to)?;
         // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
         let reached = facts.etcd.filter(|_| facts.is_begun);
         let etcd = etcd_upgrade::observe_newest(cx, &self.etcd_options(), reached).await?;
         facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
-        let plan = plan(&facts, to, self)?;
+        let plan = plan(&facts, to, &options)?;
         if plan.nodes().is_empty() {
             if let Some(etcd) = etcd.filter(EtcdUpgradeFindings::disturbs) {
                 let why = StepFailure::new(format!(
@@ -168,6 +170,7 @@ impl Operation for UpgradeOptions {
             for (change, rollout) in &rolls {
                 programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
                 notes.extend(change.find_bundles(rollout, &nodes).await?);
+                notes.extend(Box::pin(change.find_packages(&cx.site, &[])).await?);
             }
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);

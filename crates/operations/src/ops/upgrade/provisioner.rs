@@ -4,13 +4,17 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::host::{has_path, read_package_versions};
 use crate::facts::proxy;
 use crate::steps::create::prepare::has_own_packages;
-use crate::steps::kubespray;
+use crate::steps::kubespray::{self, KubesprayCheckout};
 use crate::steps::provisioner::NodeProvisioner;
 use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use kopsrun_language::value::Value;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 const CHOICES: &str = "set the inventory variable provisioner to binaries (with kubernetes_programs), kubeadm, kubespray (with kubespray_dir), or the absolute path of your own playbook";
 
@@ -50,6 +54,25 @@ pub(super) struct SoftwareTarget<'a> {
     pub(super) first: bool,
     /// kubeadm must not renew them.
     pub(super) keeps_certificates: bool,
+    pub(super) packages: Option<&'a PackageChoices>,
+}
+
+/// What the plan has decided for the nodes that have kubeadm's packages.
+#[derive(Default)]
+pub(super) struct PackageChoices {
+    /// By host, the repository whose directory for the new version is added to its sources.
+    pub(super) repositories: BTreeMap<String, String>,
+    /// Phases of `kubeadm upgrade`, such as `addon/kube-proxy`.
+    pub(super) skipped_phases: Vec<String>,
+}
+
+/// kubeadm has set up the kubelet, and both are packages.
+async fn is_from_packages(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let (has_flags, packages) = tokio::try_join!(
+        has_path(remote, KUBEADM_FLAGS),
+        read_package_versions(remote, &["kubeadm", "kubelet"])
+    )?;
+    Ok(has_flags && packages.len() == 2)
 }
 
 pub(super) fn kubespray_rollback_refusal() -> StepFailure {
@@ -58,12 +81,31 @@ pub(super) fn kubespray_rollback_refusal() -> StepFailure {
 }
 
 impl NodeProvisioner {
-    /// The one that can bring another version.
-    pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        let own = has_own_packages(site)?.then_some(Self::Kubeadm);
-        Self::for_host(site, host, CHOICES)?.or(own).ok_or_else(|| {
-            StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
-        })
+    /// The one that the inventory names, or else the one that has installed the node.
+    pub(super) async fn for_upgrade(
+        site: &ClusterSite,
+        remote: &RemoteHost,
+    ) -> Result<Self, StepFailure> {
+        let host = &remote.name;
+        if let Some(named) = Self::for_host(site, host, CHOICES)? {
+            return Ok(named);
+        }
+        if site.variable(host, variables::KUBESPRAY_DIR)?.is_some() {
+            return Ok(Self::Kubespray(KubesprayCheckout::for_host(site, host)?));
+        }
+        if has_own_packages(site)? || is_from_packages(remote).await? {
+            return Ok(Self::Kubeadm);
+        }
+        if site
+            .variable(host, variables::KUBERNETES_PROGRAMS)?
+            .is_some()
+        {
+            return Ok(Self::Binaries);
+        }
+
+        Err(StepFailure::new(format!("{host} has no packages of kubeadm, and the inventory doesn't say where its new programs come from"))
+            .hint("if kubespray has installed it, set `kubespray_dir` to the checkout for the new version")
+            .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook"))
     }
 
     /// Run a part on these hosts (`node1,node2`).
@@ -118,7 +160,15 @@ impl NodeProvisioner {
 
 impl SoftwareTarget<'_> {
     fn vars(self, hosts: &str) -> Result<IndexMap<String, Value>, StepFailure> {
+        let none = PackageChoices::default();
+        let packages = self.packages.unwrap_or(&none);
+        let repositories: BTreeMap<_, _> = hosts
+            .split(',')
+            .filter_map(|host| packages.repositories.get_key_value(host))
+            .collect();
         Ok(vars([
+            ("kopsrun_repositories", json!(repositories)),
+            ("kubernetes_skipped_phases", json!(packages.skipped_phases)),
             proxy::step_variable(&self.cx.site, hosts.split(','))?,
             ("kube_version", json!(self.version)),
             ("kubernetes_first", json!(self.first)),

@@ -1,0 +1,278 @@
+//! Where the nodes that have Kubernetes from packages get another version. Kubernetes has one repository for each minor version, so before
+//! a minor upgrade a machine's own sources seldom have it.
+
+use super::UpgradeOptions;
+use super::plan::{ObservedNode, UpgradeFacts};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::try_join_hosts;
+use crate::engine::{StepFailure, variables};
+use crate::facts::host::{PREPARED, has_path};
+use crate::facts::package_manager;
+use crate::steps::provisioner::NodeProvisioner;
+use crate::wording::list_some;
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The versions that a machine can get.
+struct PackageOffer {
+    versions: BTreeSet<ReleaseVersion>,
+    /// The machine's repository of Kubernetes has them, in a directory that it may not list yet. Else its own sources have.
+    is_of_repository: bool,
+}
+
+/// The repository that the inventory names, or else the one from which the machine has its packages. `None`: only its own sources.
+async fn find_repository(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+) -> Result<Option<String>, StepFailure> {
+    let is_named = site
+        .variable(&remote.name, variables::KUBE_PACKAGE_REPOSITORY)?
+        .is_some();
+    if is_named || has_path(remote, PREPARED).await? {
+        let named = package_manager::read_repository(site, &remote.name)?;
+        return Ok(Some(named).filter(|url| !url.is_empty()));
+    }
+    package_manager::find_listed_repository(remote).await
+}
+
+/// Asks the repository, and the machine's own sources if that has nothing that `is_wanted`. `None`: the repository's list can't be read.
+async fn find_offer(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+    repository: Option<&str>,
+    minor: ReleaseVersion,
+    is_wanted: impl Fn(&ReleaseVersion) -> bool,
+) -> Result<Option<PackageOffer>, StepFailure> {
+    let mut listed = Ok(BTreeSet::new());
+    if let Some(repository) = repository {
+        let what = format!("the package repository of v{}.{}", minor.major, minor.minor);
+        let answer =
+            package_manager::list_repository(site, remote, (repository, &what), minor).await;
+        match answer.transpose() {
+            None => return Ok(None),
+            Some(Ok(versions)) if versions.iter().any(&is_wanted) => {
+                return Ok(Some(PackageOffer {
+                    versions,
+                    is_of_repository: true,
+                }));
+            }
+            Some(other) => listed = other,
+        }
+    }
+
+    let mut versions = package_manager::list_own_sources(site, remote).await?;
+    if !versions.iter().any(&is_wanted) {
+        versions.extend(listed?);
+    }
+    Ok(Some(PackageOffer {
+        versions,
+        is_of_repository: false,
+    }))
+}
+
+/// Returns, by host, the repository whose directory for `version` is added to its sources. Of the hosts with one repository, one is asked.
+///
+/// # Errors
+/// No package source of a host has that version.
+pub(super) async fn choose_repositories(
+    site: &ClusterSite,
+    hosts: &[&str],
+    version: ReleaseVersion,
+) -> Result<BTreeMap<String, String>, StepFailure> {
+    let reads = hosts.iter().map(async |host| {
+        let remote = site.host(host).await?;
+        Ok::<_, StepFailure>((find_repository(site, &remote).await?, remote))
+    });
+    let mut by_repository = BTreeMap::<_, Vec<RemoteHost>>::new();
+    for (repository, remote) in try_join_hosts(reads.collect()).await? {
+        by_repository.entry(repository).or_default().push(remote);
+    }
+
+    let mut chosen = BTreeMap::new();
+    for (repository, remotes) in by_repository {
+        let offer = find_offer(site, &remotes[0], repository.as_deref(), version, |one| {
+            *one == version
+        })
+        .await?;
+        if let Some(offer) = offer
+            .as_ref()
+            .filter(|offer| !offer.versions.contains(&version))
+        {
+            return Err(refuse_missing(&remotes[0].name, version, &offer.versions));
+        }
+        if let Some(repository) =
+            repository.filter(|_| offer.is_none_or(|offer| offer.is_of_repository))
+        {
+            chosen.extend(
+                remotes
+                    .into_iter()
+                    .map(|remote| (remote.name, repository.clone())),
+            );
+        }
+    }
+    Ok(chosen)
+}
+
+fn refuse_missing(
+    host: &str,
+    version: ReleaseVersion,
+    offered: &BTreeSet<ReleaseVersion>,
+) -> StepFailure {
+    let failure = StepFailure::new(format!(
+        "{host}: no package source has Kubernetes v{version}"
+    ));
+    if offered.iter().any(|one| one.minor == version.minor) {
+        let same_minor = offered
+            .iter()
+            .rev()
+            .filter(|one| one.minor == version.minor);
+        return failure.hint(format!(
+            "choose one that they have: {}",
+            list_some(same_minor.map(|one| format!("v{one}")))
+        ));
+    }
+    failure.hint("add the package source of that version on the nodes, or name a mirror of pkgs.k8s.io in the inventory: `kube_package_repository`")
+}
+
+/// `1.35` or `v1.35`, with the patch number 0.
+fn parse_minor(text: &str) -> Option<ReleaseVersion> {
+    let is_minor = text.split('.').count() == 2;
+    ReleaseVersion::parse(&format!("{text}.0")).filter(|_| is_minor)
+}
+
+/// The release of this minor version that an unfinished upgrade has begun with. A newer one may have come out since.
+fn find_begun_release(facts: &UpgradeFacts, minor: u32) -> Option<ReleaseVersion> {
+    let servers = facts.nodes.iter().filter_map(|node| node.server);
+    let newest = servers.filter(|server| server.minor == minor).max()?;
+    let is_behind = |node: &ObservedNode| node.kubelet < newest;
+    let has_control_plane = facts.nodes.iter().any(|node| node.chosen && node.plane);
+    (facts.is_begun || !has_control_plane || facts.nodes.iter().any(is_behind)).then_some(newest)
+}
+
+/// The newest release of a minor version that the first selected node can get. `None`: it has no packages, or they have no such release.
+async fn find_newest(
+    site: &ClusterSite,
+    facts: &UpgradeFacts,
+    minor: ReleaseVersion,
+) -> Result<Option<ReleaseVersion>, StepFailure> {
+    if let Some(begun) = find_begun_release(facts, minor.minor) {
+        return Ok(Some(begun));
+    }
+    let Some(node) = facts
+        .nodes
+        .iter()
+        .filter(|node| node.chosen)
+        .max_by_key(|node| (node.fit, node.plane))
+    else {
+        return Ok(None);
+    };
+    let remote = site.host(&node.host).await?;
+    if NodeProvisioner::for_upgrade(site, &remote).await? != NodeProvisioner::Kubeadm
+        || site.variable(&node.host, variables::KUBE_BUNDLE)?.is_some()
+    {
+        return Ok(None);
+    }
+
+    let is_wanted = |one: &ReleaseVersion| (one.major, one.minor) == (minor.major, minor.minor);
+    let repository = find_repository(site, &remote).await?;
+    let offer = find_offer(site, &remote, repository.as_deref(), minor, is_wanted).await?;
+    Ok(offer.and_then(|offer| offer.versions.into_iter().rfind(is_wanted)))
+}
+
+/// Returns the options with a full version in `to`, and with a release in `via` for each minor version on the way that the packages have.
+///
+/// # Errors
+/// `to` is a minor version whose newest release can't be found.
+pub(super) async fn complete_versions(
+    site: &ClusterSite,
+    facts: &UpgradeFacts,
+    typed: &UpgradeOptions,
+) -> Result<UpgradeOptions, StepFailure> {
+    /// A host may say any version.
+    const MOST_STOPS: usize = 20;
+
+    let mut options = typed.clone();
+    if options.back {
+        return Ok(options);
+    }
+    if let Some(minor) = parse_minor(&typed.to) {
+        let newest = find_newest(site, facts, minor).await?.ok_or_else(|| {
+            StepFailure::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", typed.to))
+                .hint(format!("give the full version, such as: --to v{}.{}.1", minor.major, minor.minor))
+                .hint("or name the mirror of pkgs.k8s.io in the inventory, if its URL begins with http://: `kube_package_repository`")
+        })?;
+        options.to = format!("v{newest}");
+    }
+
+    let to = super::route::parse_version(&options.to)?;
+    let servers = facts
+        .nodes
+        .iter()
+        .filter(|node| node.chosen)
+        .filter_map(|node| node.server);
+    let first = servers
+        .min()
+        .map_or(to.minor, |oldest| oldest.minor.saturating_add(1));
+    let named: Vec<u32> = typed
+        .via
+        .iter()
+        .filter_map(|text| Some(ReleaseVersion::parse(text)?.minor))
+        .collect();
+    for minor in (first..to.minor)
+        .take(MOST_STOPS)
+        .filter(|minor| !named.contains(minor))
+    {
+        let newest = find_newest(
+            site,
+            facts,
+            ReleaseVersion {
+                minor,
+                patch: 0,
+                ..to
+            },
+        )
+        .await?;
+        options
+            .via
+            .extend(newest.map(|version| format!("v{version}")));
+    }
+    Ok(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A control-plane node and a worker, both selected.
+    fn cluster(server: &str, worker: &str) -> UpgradeFacts {
+        let node = |version: &str, plane: bool| ObservedNode {
+            kubelet: ReleaseVersion::parse(version).expect("a version"),
+            server: ReleaseVersion::parse(version).filter(|_| plane),
+            plane,
+            chosen: true,
+            ..ObservedNode::default()
+        };
+        UpgradeFacts {
+            nodes: vec![node(server, true), node(worker, false)],
+            etcd: None,
+            is_begun: false,
+            others_at_work: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn only_two_numbers_are_a_minor_version() {
+        assert_eq!(parse_minor("v1.35"), ReleaseVersion::parse("1.35.0"));
+        assert_eq!(["1.35.2", "1", "1.x"].map(parse_minor), [None; 3]);
+    }
+
+    #[test]
+    fn a_second_run_finishes_with_the_release_of_the_first() {
+        assert_eq!(
+            find_begun_release(&cluster("1.35.2", "1.34.3"), 35),
+            ReleaseVersion::parse("1.35.2")
+        );
+        assert_eq!(find_begun_release(&cluster("1.34.3", "1.34.3"), 35), None);
+        assert_eq!(find_begun_release(&cluster("1.35.2", "1.35.2"), 35), None);
+    }
+}
