@@ -4,6 +4,7 @@
 //! etcd's leader last, one worker to see how it goes, then the others as budgets allow. Each is looked at until it is fit for
 //! work before the next one goes out of service, and the first failure ends it. Over several minor versions, that is done for each.
 
+mod add_ons;
 mod collect_facts;
 mod follow_step;
 mod hand_edits;
@@ -167,10 +168,18 @@ impl Operation for UpgradeOptions {
         notes.extend(keeps_chain.then(|| inspect_machines::CHAIN_NOTE.to_owned()));
         if !self.back {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
+            let mut kept = add_ons::KeptAddOns::default();
+            if targets
+                .values()
+                .any(|one| one.node.plane && one.provisioner == NodeProvisioner::Kubeadm)
+            {
+                kept = add_ons::check(kube, plan.versions[0].version, self.discard_edits).await?;
+            }
+            notes.extend(kept.notes);
             for (change, rollout) in &rolls {
                 programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
                 notes.extend(change.find_bundles(rollout, &nodes).await?);
-                notes.extend(Box::pin(change.find_packages(&cx.site, &[])).await?);
+                notes.extend(Box::pin(change.find_packages(&cx.site, &kept.skipped_phases)).await?);
             }
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
