@@ -98,13 +98,34 @@ impl Operation for PatchOptions {
         let kube = node::open(&cx.site).await?;
         lock_cluster(cx).await?;
         let nodes = kube.nodes().await?;
+        // This takes seconds, and the search for updates minutes.
+        let selected = self
+            .rolling
+            .hosts
+            .iter()
+            .filter_map(|host| node::find(&cx.site, &nodes, host));
+        let selected: Vec<&str> = selected.map(node::name).collect();
+        let mut options = self.rolling.clone();
+        match options.drain.ask_about_losses(cx, &kube, &selected).await {
+            Ok(agreed) => options.drain = agreed,
+            // Only a node that has updates is drained, so the refusal has to wait.
+            Err(why) => cx.inform(
+                None,
+                format!(
+                    "on a node that has updates, {}: {}",
+                    why.message,
+                    why.hints.join("; ")
+                ),
+            ),
+        }
+
         let change = Arc::new(read_hosts(cx, self, &nodes).await?);
         let roll = Arc::new(RollingContext {
             command: COMMAND,
             step_suffix: String::new(),
             cx: cx.clone(),
             kube,
-            options: self.rolling.clone(),
+            options,
             change: Arc::clone(&change) as _,
             progress: Arc::default(),
         });

@@ -114,7 +114,8 @@ impl Operation for UpgradeOptions {
         let kube = &node::open(&cx.site).await?;
         lock_cluster(cx).await?;
         let mut facts = collect_facts::facts(&cx.site, kube, self).await?;
-        let options = Box::pin(package_sources::complete_versions(&cx.site, &facts, self)).await?;
+        let mut options =
+            Box::pin(package_sources::complete_versions(&cx.site, &facts, self)).await?;
         let to = route::parse_version(&options.to)?;
         // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
         let reached = facts.etcd.filter(|_| facts.is_begun);
@@ -137,6 +138,12 @@ impl Operation for UpgradeOptions {
         }
         rotation::refuse_under_way(&cx.site).await?;
         concurrent_maintenance::refuse(&facts.others_at_work, self.rolling.despite_others)?;
+        let drained: Vec<&str> = plan.nodes().iter().map(|node| node.name.as_str()).collect();
+        options.rolling.drain = self
+            .rolling
+            .drain
+            .ask_about_losses(cx, kube, &drained)
+            .await?;
         let targets = collect_facts::targets(&cx.site, kube, &plan, &self.rolling.hosts).await?;
         let keeps_chain =
             inspect_machines::needs_cross_certificate(&cx.site, kube, &targets).await?;
@@ -154,7 +161,7 @@ impl Operation for UpgradeOptions {
                 },
                 cx: cx.clone(),
                 kube: kube.clone(),
-                options: self.rolling.clone(),
+                options: options.rolling.clone(),
                 change: Arc::clone(&change) as _,
                 progress: Arc::clone(&progress),
             });
@@ -190,7 +197,7 @@ impl Operation for UpgradeOptions {
                 trials = plan_trials(cx, &plan, &facts, &outlook).await;
             }
         }
-        notes.extend(check_cluster(cx, kube, self, &targets, to).await?);
+        notes.extend(check_cluster(cx, kube, &options, &targets, to).await?);
         for (change, rollout) in &rolls {
             change.check_step_files(rollout)?;
         }

@@ -44,7 +44,13 @@ pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
         _ => {}
     }
     let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_ref());
-    let emptydir = volumes.is_some_and(|all| all.iter().any(|v| v.empty_dir.is_some()));
+    let mut directories = volumes
+        .into_iter()
+        .flatten()
+        .filter_map(|volume| volume.empty_dir.as_ref());
+    // One in memory holds nothing that a reboot would keep.
+    let emptydir =
+        directories.any(|directory| directory.medium.as_deref().is_none_or(str::is_empty));
     if emptydir && !consent.emptydir {
         PodAction::Refuse(PodLoss::EmptyDir)
     } else {
@@ -125,5 +131,18 @@ mod tests {
         mirror.metadata.annotations =
             Some([("kubernetes.io/config.mirror".to_owned(), "1".to_owned())].into());
         assert_eq!(classify_pod(&mirror, all), PodAction::Stay);
+    }
+
+    #[test]
+    fn an_emptydir_in_memory_is_no_loss() {
+        let classify = |directory: Value| {
+            let mut pod = pod("ReplicaSet", &json!({}));
+            let spec =
+                json!({ "containers": [], "volumes": [{ "name": "a", "emptyDir": directory }] });
+            pod.spec = serde_json::from_value(spec).expect("a spec");
+            classify_pod(&pod, AllowedLosses::default())
+        };
+        assert_eq!(classify(json!({ "medium": "Memory" })), PodAction::Evict);
+        assert_eq!(classify(json!({})), PodAction::Refuse(PodLoss::EmptyDir));
     }
 }

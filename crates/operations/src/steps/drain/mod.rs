@@ -7,6 +7,7 @@ mod explain_timeout;
 pub(crate) mod placement;
 
 use crate::engine;
+use crate::engine::RunContext;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::{has_finished, is_terminating, pod_label};
 use crate::wording::list_some;
@@ -74,6 +75,48 @@ pub struct PodSurvey {
 }
 
 impl DrainSettings {
+    /// Returns the settings for the drains of these nodes. On a terminal it asks whether the data in emptyDir volumes may be lost.
+    /// `--yes` is no consent to that. Call it before anything slow is read.
+    ///
+    /// # Errors
+    /// Pods or data would be lost, and nobody has agreed.
+    pub(crate) async fn ask_about_losses(
+        &self,
+        cx: &RunContext,
+        kube: &KubeClient,
+        nodes: &[&str],
+    ) -> Result<Self, StepFailure> {
+        const AT_ONCE: usize = 16;
+        if self.emptydir {
+            return Ok(self.clone());
+        }
+
+        let mut losses = Vec::new();
+        for some in nodes.chunks(AT_ONCE) {
+            let surveys =
+                futures::future::try_join_all(some.iter().map(|node| self.survey(kube, node)))
+                    .await?;
+            losses.extend(surveys.iter().flat_map(PodSurvey::list_losses));
+        }
+        let Err(refusal) = refuse_losses(&losses) else {
+            return Ok(self.clone());
+        };
+
+        let can_ask = !cx.mode.yes
+            && !cx.mode.plan_only
+            && losses.iter().all(|(loss, _)| *loss == PodLoss::EmptyDir);
+        let pods = list_some(losses.iter().map(|(_, pod)| pod));
+        let question =
+            format!("These pods lose the data in their emptyDir volumes: {pods}. Accept that?");
+        if can_ask && cx.site.confirm(question, Vec::new()).await {
+            return Ok(Self {
+                emptydir: true,
+                ..self.clone()
+            });
+        }
+        Err(refusal)
+    }
+
     pub async fn survey(&self, kube: &KubeClient, node: &str) -> Result<PodSurvey, KubeError> {
         let consent = AllowedLosses {
             emptydir: self.emptydir,

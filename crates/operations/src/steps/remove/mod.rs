@@ -38,7 +38,7 @@ use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{
-    KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, ready,
+    KubeClient, Node, Pod, controller, cordoned_by, is_ready, is_unreachable, machine_id, ready,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -158,6 +158,18 @@ pub(crate) async fn observe(
         && let Some(host) = node::host(&cx.site, nodes, &options.node)
     {
         options.node = host;
+    }
+    // Without consent, `collect_facts` refuses. It knows whether the machine is gone, and its data with it.
+    let serving = node::find(&cx.site, nodes, &options.node)
+        .filter(|node| is_ready(node) && !options.machine_is_new);
+    if let Some(serving) = serving
+        && !cx.mode.yes
+        && let Ok(agreed) = options
+            .drain
+            .ask_about_losses(cx, kube, &[node::name(serving)])
+            .await
+    {
+        options.drain = agreed;
     }
     let (facts, remote, membership) = collect_facts(cx, &options, kube, nodes).await?;
     plan::check_rules(&facts, &options)?;
