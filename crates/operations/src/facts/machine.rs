@@ -2,6 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
+use crate::facts::settings;
 use jiff::Timestamp;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::{clean_path, paths_of_flag};
@@ -14,6 +15,12 @@ use std::path::Path;
 
 /// In seconds. Times of files and processes are known to about one.
 pub(crate) const TIME_BLUR: i64 = 2;
+
+/// Prints `swap` if a boot would turn swap on.
+pub(crate) const FIND_SWAP_AT_BOOT: &str = r#"[ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
+  awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
+  ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
+} 2>/dev/null | sed 's/.*/swap/'"#;
 
 pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
     let machine = MachineModel::read(remote).await;
@@ -49,6 +56,39 @@ pub(crate) fn check_start_at_boot(host: &str, machine: &MachineModel) -> Result<
         "after a reboot, {host} would not start {units}: running, but not enabled"
     ))
     .hint(format!("on {host}: systemctl enable {units}")))
+}
+
+/// # Errors
+/// A reboot would turn swap on, and the kubelet doesn't start with swap.
+pub(crate) async fn check_swap_at_boot(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<(), StepFailure> {
+    let Some(kubelet) = machine.component(ComponentKind::Kubelet) else {
+        return Ok(());
+    };
+    let file = kubelet
+        .config_file
+        .as_ref()
+        .and_then(|path| kubelet.file(path));
+    let settings = file
+        .and_then(|text| settings::parse_document(text.as_bytes()))
+        .unwrap_or_default();
+    let allows_swap = match kubelet.config.flag("fail-swap-on") {
+        Some(flag) => flag == "false",
+        None => settings["failSwapOn"] == false,
+    };
+    if allows_swap || remote.script(FIND_SWAP_AT_BOOT).await?.is_empty() {
+        return Ok(());
+    }
+    Err(StepFailure::new(format!(
+        "after a reboot, {} would have swap, and its kubelet would not start",
+        remote.name
+    ))
+    .hint(format!(
+        "on {}, remove swap from /etc/fstab, or run: systemctl mask swap.target",
+        remote.name
+    )))
 }
 
 /// Before a node is upgraded, removed or copied: the step files would miss a component that they don't know by name.

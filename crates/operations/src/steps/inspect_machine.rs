@@ -1,6 +1,7 @@
 //! Whether a machine is fit to become a node, before anything is changed on it.
 
 use crate::engine::StepFailure;
+use crate::facts::machine::FIND_SWAP_AT_BOOT;
 use crate::facts::node;
 use crate::facts::template::node_system::USUAL_MODULES;
 use crate::facts::{kubelet, urls};
@@ -57,11 +58,7 @@ for name in $directories; do
   dir=$name
   case $name in /opt/*) until [ -e "$dir" ]; do dir=$(dirname "$dir"); done ;; esac
   ! findmnt -no OPTIONS -T "$dir" | tail -n 1 | grep -qw noexec || echo "noexec $name"
-done 2>/dev/null
-[ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
-  awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
-  ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
-} 2>/dev/null | sed 's/.*/swap/'"#;
+done 2>/dev/null"#;
 
 impl NewMachineInspection {
     pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
@@ -71,7 +68,15 @@ impl NewMachineInspection {
             USUAL_MODULES.join(" "),
             PROGRAM_DIRECTORIES.join(" ")
         );
-        let script = [clock::SCRIPT, disk::FUNCTION, READ_CGROUPS, &lists, SCRIPT].join("\n");
+        let script = [
+            clock::SCRIPT,
+            disk::FUNCTION,
+            READ_CGROUPS,
+            &lists,
+            SCRIPT,
+            FIND_SWAP_AT_BOOT,
+        ]
+        .join("\n");
         let (text, kernel, authority) = tokio::join!(
             remote.script(&script),
             remote.read_kernel(),

@@ -24,6 +24,7 @@ use crate::wording::{count_of, list_some};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::machine::KernelState;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use packages::HostPackages;
@@ -316,9 +317,20 @@ async fn order_waves(
     if change.options.reboot != RebootPolicy::Never {
         let each = targets.iter().map(async |target| {
             let remote = &change.hosts[&target.host].0.remote;
-            machine::check_start_at_boot(&target.host, &machine::read_machine(remote).await?)
+            let model = machine::read_machine(remote).await?;
+            machine::check_start_at_boot(&target.host, &model)?;
+            machine::check_swap_at_boot(remote, &model).await
         });
         try_join_hosts(each.collect()).await?;
+
+        let own_boot = KernelState::read_local().boot_id;
+        let is_controller = |target: &&RollingTarget| {
+            !own_boot.is_empty() && change.hosts[&target.host].1.boot_id == own_boot
+        };
+        notes.extend(targets.iter().find(is_controller).map(|target| format!(
+            "kopsrun runs on {}: a reboot ends this run, and leaves the node cordoned until you run the same command again",
+            target.host
+        )));
     }
     notes.extend(left_out(change));
     let drained: Vec<_> = targets.iter().filter(|target| target.is_node).collect();
