@@ -1,9 +1,13 @@
 //! Whether a scheduler and a controller manager are at work. Without them no evicted pod comes back.
 
 use crate::engine::{StepFailure, WaitControl};
+use crate::facts::settings::items;
 use futures::future::try_join_all;
+use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::KubeError;
+use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -57,6 +61,102 @@ pub async fn require_leaders(
         Some(program) => Err(describe_stalled(program)),
         None => Ok(()),
     }
+}
+
+/// Creates a Deployment, waits until the controllers have made its pod, and deletes it. A Lease shows only that a process lives, not that
+/// its controllers are turned on. The pod fits no node, so nothing is pulled or started.
+///
+/// # Errors
+/// No controller acts within `limit`.
+pub(crate) async fn prove_deployments(
+    kube: &KubeClient,
+    limit: Duration,
+    wait: WaitControl<'_>,
+) -> Result<(), StepFailure> {
+    const ALL: &str = "/apis/apps/v1/namespaces/kube-system/deployments";
+    const NAME: &str = "kopsrun-controller-probe";
+
+    let path = format!("{ALL}/{NAME}");
+    let delete = async || {
+        let options = json!({ "propagationPolicy": "Background" });
+        match kube
+            .send(
+                "delete the test Deployment",
+                (Method::DELETE, &path),
+                &options,
+            )
+            .await
+        {
+            Err(error) if error.code() != 404 => Err(error),
+            _ => Ok(()),
+        }
+    };
+    // A run that was killed may have left one.
+    delete().await?;
+
+    // With a label of its own, it adopts no ReplicaSet of an earlier one.
+    let labels =
+        json!({ "kopsrun.io/controller-probe": Timestamp::now().as_millisecond().to_string() });
+    let deployment = json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": { "name": NAME },
+        "spec": {
+            "selector": { "matchLabels": labels },
+            "template": { "metadata": { "labels": labels }, "spec": describe_unschedulable_pod(&labels) },
+        },
+    });
+    match kube
+        .send("create a test Deployment", (Method::POST, ALL), &deployment)
+        .await
+    {
+        // A policy of the cluster rejects it. That says nothing about the controllers.
+        Err(KubeError::Api { status, .. })
+            if [400, 403, 422].contains(&status.code) || status.message.contains("webhook") =>
+        {
+            return Ok(());
+        }
+        Err(error) if error.code() != 409 => return Err(error.into()),
+        _ => {}
+    }
+
+    let look = async || {
+        let status = kube.object(&path).await?.unwrap_or_default()["status"].take();
+        Ok(has_been_acted_on(&status)
+            .then_some(())
+            .ok_or_else(String::new))
+    };
+    let late = |_| {
+        StepFailure::new(format!("a test Deployment got no pod within {} s, so no pod would be replaced", limit.as_secs()))
+            .hint("check the flag `controllers` of kube-controller-manager: a list without `*` turns all others off")
+    };
+    let proof = wait
+        .until("the pod of a test Deployment", (PAUSE, limit), look, late)
+        .await;
+    delete().await?;
+    proof
+}
+
+/// The spec of a pod that the strictest Pod Security level admits, for a node with these labels.
+pub(crate) fn describe_unschedulable_pod(selector: &Json) -> Json {
+    json!({
+        "nodeSelector": selector,
+        "automountServiceAccountToken": false,
+        "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
+        "containers": [{
+            "name": "probe",
+            "image": "registry.k8s.io/pause:3.10",
+            "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
+        }],
+    })
+}
+
+/// The Deployment has its pod, or the controllers have tried and admission has rejected it. A trial start can't reach any webhook.
+fn has_been_acted_on(status: &Json) -> bool {
+    let is_rejected = |condition: &Json| {
+        condition["type"] == "ReplicaFailure" || condition["reason"] == "ReplicaSetCreateError"
+    };
+    status["replicas"].as_u64() > Some(0) || items(&status["conditions"]).any(is_rejected)
 }
 
 pub(crate) fn describe_stalled(program: &str) -> StepFailure {

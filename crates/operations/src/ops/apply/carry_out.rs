@@ -9,6 +9,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::configuration::CLUSTER;
+use crate::facts::controllers;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::add_node::AddOptions;
@@ -89,7 +90,10 @@ impl Reconciliation {
         if self.actions.is_empty() {
             return self.report_without_steps().await;
         }
-        let verified = self.context.verify_result().await;
+        let verified = self
+            .context
+            .verify_result(self.facts.settings.restarts_control_plane)
+            .await;
         verified.map_or_else(OperationReport::failed, OperationReport::done)
     }
 
@@ -302,8 +306,18 @@ impl ApplyContext {
     }
 
     /// What is true now.
-    async fn verify_result(&self) -> Result<&'static str, StepFailure> {
-        let mut drift = compare::compare(&self.reconnect().await?.read_facts().await?);
+    async fn verify_result(&self, has_restarted: bool) -> Result<&'static str, StepFailure> {
+        let context = self.reconnect().await?;
+        let facts = context.read_facts().await?;
+        if has_restarted {
+            controllers::prove_deployments(
+                &context.kube,
+                controllers::TAKEOVER * 6,
+                self.cx.wait(),
+            )
+            .await?;
+        }
+        let mut drift = compare::compare(&facts);
         let has_surplus = !drift.hosts_with(DifferenceKind::Remove).is_empty();
         if self.options.prune.is_none() {
             drift

@@ -155,16 +155,7 @@ pub(crate) async fn prove_scheduler(
     });
     let pod = json!({
         "metadata": { "name": format!("kopsrun-scheduler-probe-{node}"), "namespace": "kube-system", "labels": { LABEL: "" }, "ownerReferences": owner },
-        "spec": {
-            "nodeSelector": { LABEL: "" },
-            "automountServiceAccountToken": false,
-            "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
-            "containers": [{
-                "name": "probe",
-                "image": "registry.k8s.io/pause:3.10",
-                "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
-            }],
-        },
+        "spec": controllers::describe_unschedulable_pod(&json!({ LABEL: "" })),
     });
     let pod: Pod =
         serde_json::from_value(pod).map_err(|error| StepFailure::new(error.to_string()))?;

@@ -16,6 +16,7 @@ use crate::facts::api_requests::ClientCredentials;
 use crate::facts::api_resources::list_resources;
 use crate::facts::configuration::pod::{list_probes, read_config};
 use crate::facts::configuration::update::FileUpdate;
+use crate::facts::controllers;
 use crate::facts::encryption::NodeEncryption;
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self, api};
@@ -287,6 +288,10 @@ impl TrialStart {
             }
         }
         drop(waiting);
+        let proof = controllers::prove_deployments(&trial, limit / 3, wait).await;
+        // A component that has ended says more than the missing pod.
+        self.require_running(&directory).await?;
+        proof?;
         let served = list_resources(&live).await?;
         let read = objects::check(
             &trial,
