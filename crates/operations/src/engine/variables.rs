@@ -58,7 +58,7 @@ impl<T: VariableType> Variable<T> {
 }
 
 /// A variable of kubespray that kopsrun doesn't follow. It is only read to tell the operator so.
-pub(crate) const fn unsupported(name: &'static str) -> Variable<Json> {
+pub(crate) const fn name_unsupported(name: &'static str) -> Variable<Json> {
     Variable(name, PhantomData)
 }
 
@@ -166,31 +166,38 @@ define_variables! {
 }
 
 define_variables! {
-    ACCESS_IP6: String = "access_ip6";
-    ANSIBLE_HOST: String = "ansible_host";
-    ANSIBLE_PKG_MGR: String = "ansible_pkg_mgr";
-    CONTAINER_RUNTIME_PACKAGES: Vec<String> = "container_runtime_packages";
-    CONTAINERD_RESTRICT_OOM_SCORE_ADJ: Json = "containerd_restrict_oom_score_adj";
-    ETCD_ACCESS_ADDRESS: String = "etcd_access_address";
-    ETCD_ADDRESS: String = "etcd_address";
-    ETCD_MEMBER_NAME: String = "etcd_member_name";
-    FENCE: Json = "fence";
-    INVENTORY_DIR: String = "inventory_dir";
-    IP: String = "ip";
-    IP6: String = "ip6";
-    KOPSRUN_HOST_KEY: String = "kopsrun_host_key";
-    KOPSRUN_KEEP_NODE_SETTINGS: bool = "kopsrun_keep_node_settings";
-    KOPSRUN_PROBE_IMAGE: String = "kopsrun_probe_image";
-    KOPSRUN_RESTART_SERVICES: Json = "kopsrun_restart_services";
-    KOPSRUN_STEPS: Json = "kopsrun_steps";
+    /// The names of the variables that say how a host is reached and installed.
+    OF_HOSTS {
+        ACCESS_IP6: String = "access_ip6";
+        ANSIBLE_HOST: String = "ansible_host";
+        ANSIBLE_PKG_MGR: String = "ansible_pkg_mgr";
+        CONTAINER_RUNTIME_PACKAGES: Vec<String> = "container_runtime_packages";
+        CONTAINERD_RESTRICT_OOM_SCORE_ADJ: Json = "containerd_restrict_oom_score_adj";
+        ETCD_ACCESS_ADDRESS: String = "etcd_access_address";
+        ETCD_ADDRESS: String = "etcd_address";
+        ETCD_MEMBER_NAME: String = "etcd_member_name";
+        FENCE: Json = "fence";
+        INVENTORY_DIR: String = "inventory_dir";
+        IP: String = "ip";
+        IP6: String = "ip6";
+        KOPSRUN_HOST_KEY: String = "kopsrun_host_key";
+        KOPSRUN_KEEP_NODE_SETTINGS: bool = "kopsrun_keep_node_settings";
+        KOPSRUN_PROBE_IMAGE: String = "kopsrun_probe_image";
+        KOPSRUN_RESTART_SERVICES: Json = "kopsrun_restart_services";
+        KOPSRUN_STEPS: Json = "kopsrun_steps";
+        KUBERNETES_PACKAGES: Json = "kubernetes_packages";
+        KUBERNETES_PROGRAMS: String = "kubernetes_programs";
+        KUBESPRAY_DIR: String = "kubespray_dir";
+        PROVISIONER: String = "provisioner";
+    }
+}
+
+// Settings of kubespray that kopsrun looks at in one place, but doesn't put into effect.
+define_variables! {
     KUBE_ENCRYPTION_ALGORITHM: String = "kube_encryption_algorithm";
     KUBE_ENCRYPTION_RESOURCES: Vec<String> = "kube_encryption_resources";
     KUBELET_FAIL_CGROUP_V1: bool = "kubelet_fail_cgroup_v1";
-    KUBERNETES_PACKAGES: Json = "kubernetes_packages";
-    KUBERNETES_PROGRAMS: String = "kubernetes_programs";
-    KUBESPRAY_DIR: String = "kubespray_dir";
     LOADBALANCER_APISERVER_LOCALHOST: bool = "loadbalancer_apiserver_localhost";
-    PROVISIONER: String = "provisioner";
 }
 
 #[cfg(test)]

@@ -56,7 +56,7 @@ pub(crate) fn refuse_unsupported(site: &ClusterSite, hosts: &[String]) -> Result
     for (name, supported, way_out) in UNSUPPORTED {
         for host in hosts {
             if let Some(value) = site
-                .variable(host, variables::unsupported(name))?
+                .variable(host, variables::name_unsupported(name))?
                 .filter(|value| !is_supported(value, supported))
             {
                 hints.push(format!("`{name}: {value}`: {way_out}"));
@@ -73,31 +73,33 @@ pub(crate) fn refuse_unsupported(site: &ClusterSite, hosts: &[String]) -> Result
     ))
 }
 
-/// A note that names the variables which have no effect.
-pub(crate) fn warn_of_unused(site: &ClusterSite, hosts: &[String]) -> Option<String> {
+/// A note that names the variables which kopsrun doesn't read. `consequence` follows "so they".
+pub(crate) fn warn_of_unused(
+    site: &ClusterSite,
+    hosts: &[String],
+    consequence: &str,
+) -> Option<String> {
     let known = list_unread();
     let mut unused = BTreeSet::new();
     for host in hosts {
-        for name in site.inventory.vars(host).ok()?.keys() {
+        for (name, variable) in &site.inventory.vars(host).ok()? {
             let Some((name, is_off_by_default)) = known
                 .get_key_value(&**name)
                 .filter(|(name, _)| !unused.contains(**name))
             else {
                 continue;
             };
-            // A template that needs kubespray's defaults can't be rendered.
-            let value = site
-                .variable(host, variables::unsupported(name))
-                .ok()
-                .flatten();
-            if value.is_none_or(|value| changes_cluster(name, *is_off_by_default, &value)) {
+            // A template isn't rendered: it may need kubespray's defaults, or write a file as `lookup('password', …)` does.
+            let value = variable.value.to_json();
+            if value.to_string().contains("{{") || changes_cluster(name, *is_off_by_default, &value)
+            {
                 unused.insert(*name);
             }
         }
     }
     (!unused.is_empty()).then(|| {
         format!(
-            "kopsrun doesn't read these variables of kubespray, so they have no effect: {}",
+            "kopsrun doesn't read these variables of kubespray, so they {consequence}: {}",
             Vec::from_iter(unused).join(", ")
         )
     })
@@ -110,7 +112,7 @@ pub(super) fn list_unread() -> BTreeMap<&'static str, bool> {
         line.strip_suffix(" off")
             .map_or((line, false), |name| (name, true))
     }));
-    all.retain(|name, _| !OF_CLUSTER.contains(name));
+    all.retain(|name, _| !OF_CLUSTER.contains(name) && !variables::OF_HOSTS.contains(name));
     all
 }
 

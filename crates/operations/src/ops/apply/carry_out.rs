@@ -107,7 +107,10 @@ impl Reconciliation {
                 "settings differ from the inventory, and apply doesn't change them; nothing was changed",
             )
         } else if self.drift.differences.is_empty() {
-            OperationReport::done("the cluster matches the inventory; nothing was changed")
+            OperationReport::done(format!(
+                "{}; nothing was changed",
+                qualify_match("the cluster matches the inventory", &self.facts)
+            ))
         } else if cx.mode.plan_only {
             options.report_plan()
         } else {
@@ -306,7 +309,7 @@ impl ApplyContext {
     }
 
     /// What is true now.
-    async fn verify_result(&self, has_restarted: bool) -> Result<&'static str, StepFailure> {
+    async fn verify_result(&self, has_restarted: bool) -> Result<String, StepFailure> {
         let context = self.reconnect().await?;
         let facts = context.read_facts().await?;
         if has_restarted {
@@ -330,10 +333,22 @@ impl ApplyContext {
             return Err(left.iter().fold(StepFailure::new(why), StepFailure::hint));
         }
         self.options.record_or_warn(&self.cx).await;
-        Ok(match (has_surplus, self.options.is_limited) {
+        let claim = match (has_surplus, self.options.is_limited) {
             (_, true) => "the selected hosts match the inventory",
             (true, false) => "the cluster matches the inventory, except for what --prune removes",
             (false, false) => "the cluster matches the inventory",
-        })
+        };
+        Ok(qualify_match(claim, &facts))
+    }
+}
+
+/// The last line claims only what was compared.
+fn qualify_match(claim: &str, facts: &DriftFacts) -> String {
+    if facts.settings.has_uncompared {
+        format!(
+            "{claim}, as far as kopsrun reads it: some variables of kubespray were not compared"
+        )
+    } else {
+        claim.to_owned()
     }
 }

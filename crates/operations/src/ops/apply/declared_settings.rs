@@ -86,11 +86,15 @@ pub(super) async fn read_settings(
     found
         .notes
         .extend(crate::facts::inventory_names::warn_of_ignored(site));
-    if has_own_packages(site)? {
-        found
-            .notes
-            .extend(kubespray_variables::warn_of_unused(site, &all));
-    }
+    // Where kubespray has installed the cluster, they did have an effect.
+    let consequence = if has_own_packages(site)? {
+        "have no effect"
+    } else {
+        "were not compared"
+    };
+    let uncompared = kubespray_variables::warn_of_unused(site, &all, consequence);
+    found.has_uncompared = uncompared.is_some();
+    found.notes.extend(uncompared);
     found
         .notes
         .extend(machine_rules::warn_of_ipvs(&spec.proxy_overrides));

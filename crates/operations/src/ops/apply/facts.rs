@@ -25,6 +25,8 @@ pub(super) struct SettingsFindings {
     pub(super) problems: Vec<String>,
     pub(super) notes: Vec<String>,
     pub(super) restarts_control_plane: bool,
+    /// The inventory has settings of kubespray that kopsrun doesn't read.
+    pub(super) has_uncompared: bool,
 }
 
 /// A host in one of the groups of the cluster.

@@ -30,6 +30,7 @@ pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
     notes.extend(kubespray_variables::warn_of_unused(
         &creation.cx.site,
         &creation.spec.hosts(),
+        "have no effect",
     ));
     notes
 }
