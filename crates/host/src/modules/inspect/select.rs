@@ -27,6 +27,8 @@ pub enum ProcessSelector {
     },
     /// They run a program or library of the system that was replaced since.
     ReplacedCode,
+    /// They belong to a pod that has mounted one of these files of the host, and the file was replaced since.
+    ReplacedMount(Vec<String>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,14 +102,14 @@ fn select_processes(proc: &Path, selector: &ProcessSelector) -> Vec<SelectedProc
     let read = |pid, name| {
         String::from_utf8_lossy(&fs::read(place(pid, name)).unwrap_or_default()).into_owned()
     };
+    let is_in_group =
+        |pid, word: &str| read(pid, "cgroup").contains(word) && !read(1, "cgroup").contains(word);
     let is_selected = |pid: u32| match selector {
         ProcessSelector::Id(id) => pid == *id,
         ProcessSelector::Directory(path) => {
             fs::read_link(place(pid, "cwd")).is_ok_and(|own| own == Path::new(path))
         }
-        ProcessSelector::ControlGroup(word) => {
-            read(pid, "cgroup").contains(word) && !read(1, "cgroup").contains(word)
-        }
+        ProcessSelector::ControlGroup(word) => is_in_group(pid, word),
         ProcessSelector::Variable(pair) => read(pid, "environ").split('\0').any(|own| own == pair),
         ProcessSelector::Reader {
             program,
@@ -122,6 +124,13 @@ fn select_processes(proc: &Path, selector: &ProcessSelector) -> Vec<SelectedProc
                     .is_some_and(|text| [seen(file), seen(mounted_at)].contains(&Some(text)))
         }
         ProcessSelector::ReplacedCode => read(pid, "maps").lines().any(is_replaced_code),
+        ProcessSelector::ReplacedMount(files) => {
+            let mounts = read(pid, "mountinfo");
+            is_in_group(pid, "kubepods")
+                && files
+                    .iter()
+                    .any(|file| mounts.contains(&format!("{file}//deleted ")))
+        }
     };
     let entries = list_directory(proc);
     let pids = entries

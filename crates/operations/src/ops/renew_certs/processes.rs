@@ -9,6 +9,7 @@ use crate::steps::supervise;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::machine::{ProcessSelector, ProcessSignal};
 use kopsrun_journal::EventSink;
 use std::time::Duration;
 
@@ -61,6 +62,30 @@ pub(super) async fn find_stale_processes(
             .is_some_and(|process| is_stale(|path| reads_file(one, path), process.started, &times))
     });
     Ok(stale.cloned().collect())
+}
+
+/// Ends the containers that have mounted one of these files by itself, as kube-vip does with `admin.conf`. A new file takes the place of
+/// the old one by a rename, so such a container would keep the old certificate for ever. The kubelet starts it again with the new one.
+pub(super) async fn restart_mounting_pods(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    paths: &[&str],
+) -> Result<(), StepFailure> {
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let selector =
+        ProcessSelector::ReplacedMount(paths.iter().map(|&path| path.to_owned()).collect());
+    let ended = remote
+        .select_processes(selector, Some(ProcessSignal::Term))
+        .await?;
+    if !ended.is_empty() {
+        cx.inform(
+            Some(&remote.name),
+            "restarting the pods that have mounted a renewed file".to_owned(),
+        );
+    }
+    Ok(())
 }
 
 /// `started` is a second, and `times` has the second of each file's last change.

@@ -73,6 +73,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
         for (place, new) in &new {
             install(renewal, remote, place, new).await?;
         }
+        processes::restart_mounting_pods(&renewal.cx, remote, &paths).await?;
         renewal.restart_kubelet(host).await?;
         wait_for_etcd_ports(renewal, remote).await?;
         processes::prepare_restart(&renewal.cx, remote, &paths).await
