@@ -16,6 +16,7 @@ use super::terminal::{truncate_line, width};
 use crate::journal::{
     EventRecord, MessageLevel, NO_HOSTS, NO_MORE_HOSTS, PlannedStep, RunEvent, StepOutcome,
 };
+use crate::operations::engine::StepFailure;
 use crate::operations::wording::format_duration;
 use jiff::Timestamp;
 use screen::LiveScreen;
@@ -148,7 +149,12 @@ impl<W: Write> OperationRenderer<W> {
                 ..
             } => {
                 self.summary.add_failure(message, hints);
-                let result = format!("FAILED after {}", format_duration(*duration));
+                let word = if message == StepFailure::STOPPED {
+                    "stopped"
+                } else {
+                    "FAILED"
+                };
+                let result = format!("{word} after {}", format_duration(*duration));
                 self.finish_step(LineTone::Bad, &result, None);
             }
             RunEvent::UndoStarted { title, .. } => {

@@ -65,8 +65,11 @@ impl StepFailure {
     }
 
     pub fn stopped_by_operator() -> Self {
-        Self::new("stopped by the operator")
+        Self::new(Self::STOPPED)
     }
+
+    /// The message of a step that Ctrl-C has ended.
+    pub const STOPPED: &str = "stopped by the operator";
 
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {

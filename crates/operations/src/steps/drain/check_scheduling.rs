@@ -17,6 +17,15 @@ const SETTLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 const LABEL: &str = "kopsrun.io/scheduler-probe";
 
+/// After Ctrl-C no check has failed, so there is none to waive.
+fn offer_downtime(why: StepFailure) -> StepFailure {
+    if why.message == StepFailure::STOPPED {
+        why
+    } else {
+        why.hint(DOWNTIME_HINT)
+    }
+}
+
 /// One Ready pod of each workload. Empty where the operator doesn't mind whether they come back.
 fn choose_samples<'a>(pods: &'a [Pod], settings: &DrainSettings) -> BTreeMap<String, &'a Pod> {
     let ready = pods
@@ -48,9 +57,7 @@ pub(crate) async fn check_admission(
         controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
         stream::iter(each).buffered(AT_ONCE).try_collect().await
     };
-    check
-        .await
-        .map_err(|why: StepFailure| why.hint(DOWNTIME_HINT))
+    check.await.map_err(offer_downtime)
 }
 
 /// Resource and name of the ConfigMaps and Secrets without which the kubelet doesn't start a pod of this spec.
@@ -200,7 +207,7 @@ impl DrainSettings {
             return Ok(());
         }
         let proof = prove_scheduler(kube, node, wait).await;
-        proof.map_err(|why| why.hint(DOWNTIME_HINT))?;
+        proof.map_err(offer_downtime)?;
         check_admission(kube, (pods, self), wait).await
     }
 }
