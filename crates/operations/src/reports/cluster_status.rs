@@ -353,6 +353,11 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
             roles.push("control-plane".to_owned());
         }
         let is_member = members.iter().any(|host| is(node, host));
+        // Alone, `etcd` would read as a node that takes no pods.
+        if is_member && roles.is_empty() && groups::workers(site).iter().any(|host| is(node, host))
+        {
+            roles.push("worker".to_owned());
+        }
         if is_member && !roles.iter().any(|r| r == "etcd") {
             roles.push("etcd".to_owned());
         }

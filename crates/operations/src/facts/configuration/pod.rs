@@ -14,7 +14,7 @@ pub(crate) const VARIABLE: &str = "variable";
 pub(crate) const IMAGE: &str = "image";
 
 /// An annotation that is new with each change. A kubelet restarts a static pod when its manifest changes, but not for its files.
-const REVISION: &str = "kopsrun.io/revision";
+pub(crate) const REVISION: &str = "kopsrun.io/revision";
 /// What kubeadm mounts by itself, depending on its release and on what the machine has.
 const OWN_MOUNTS: [&str; 6] = [
     "/etc/ca-certificates",

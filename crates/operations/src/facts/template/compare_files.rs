@@ -1,6 +1,7 @@
 //! How the same file differs on two nodes, apart from what each has of its own. Pure.
 
 use super::machine_identity::has_provider_id;
+use crate::facts::configuration::pod::REVISION;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 
@@ -71,7 +72,9 @@ fn split_settings(text: &str, own: &NodeNames) -> Vec<NumberedSetting> {
             .replace("super-admin.conf", "admin.conf")
             .replace(" --", "\n--")
             .replace("\"--", "\"\n--");
-        if line.trim_start().starts_with("# ") {
+        // kopsrun restarts a static pod by an annotation, which may be the only one that it has.
+        let is_revision = line.trim() == "annotations:" || line.trim_start().starts_with(REVISION);
+        if line.trim_start().starts_with("# ") || is_revision {
             continue;
         }
         for part in line
@@ -117,7 +120,7 @@ fn describe_setting((number, text): &NumberedSetting) -> String {
         word.len() <= longest
             && word
                 .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-_.%".contains(c))
+                .all(|c| c.is_ascii_alphanumeric() || "-_.%/".contains(c))
     };
     let Some((key, value)) = text
         .split_once(['=', ':'])
