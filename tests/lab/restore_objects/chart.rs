@@ -7,11 +7,17 @@ use serde_json::json;
 
 const SEAL: &str = "$k get secret -l sealedsecrets.bitnami.com/sealed-secrets-key -o 'jsonpath={..tls\\.crt}' | base64 -d >seal.crt
     $k create secret generic card --from-literal=pin=4711 --dry-run=client -o json | $operator/kubeseal --cert seal.crt | $k apply -f -";
-const UPGRADE: &str = "$helm upgrade sealed $operator/chart -f values.json --wait";
+const UPGRADE: &str = "$helm upgrade sealed $checkout/helm/sealed-secrets -f values.json --wait";
 
+/// `KOPSRUN_SEALED_SECRETS` is a checkout of that project, at the version in `lab/add-ons.sh`.
 #[test]
-#[ignore = "make test-long"]
+#[ignore = "by hand: no package registry has the chart"]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "settings of tests come from the environment"
+)]
 fn chart_is_restored_and_upgraded() {
+    let checkout = std::env::var("KOPSRUN_SEALED_SECRETS").expect("KOPSRUN_SEALED_SECRETS");
     let shop = ShopCluster::new("objects-chart");
     let lab = &shop.0.0;
     let [operator, programs] =
@@ -27,7 +33,7 @@ fn chart_is_restored_and_upgraded() {
     });
     lab.write("values.json", &values.to_string());
     let run_script = |script: &str| {
-        let tools = format!("operator={operator} k='{programs}/kubectl -n shop' helm='{programs}/helm -n shop'; export KUBECONFIG=administrator/admin.conf
+        let tools = format!("operator={operator} checkout={checkout} k='{programs}/kubectl -n shop' helm='{programs}/helm -n shop'; export KUBECONFIG=administrator/admin.conf
             $k config set-cluster \"$($k config get-clusters | tail -1)\" --server https://10.99.0.11:6443 >/dev/null");
         finish(
             lab.inside("sh")

@@ -138,11 +138,17 @@ fn a_plan_names_what_machines_and_variables_cannot_do() {
     lab.sh("node1", "[ ! -e /var/lib/kopsrun ]");
 }
 
+/// `KOPSRUN_ADD_ONS` is a directory with the manifests that are named below, as flannel and Calico publish them. The two of Cilium come from
+/// `helm template`, the second with `ipam.mode=kubernetes`. The unit tests of `steps/create/ranges.rs` have the same cases in our own words.
 #[test]
-#[ignore = "make test-full"]
+#[ignore = "by hand: no package registry has these manifests"]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "settings of tests come from the environment"
+)]
 fn ranges_are_checked_in_the_real_manifests_of_add_ons() {
+    let directory = std::env::var("KOPSRUN_ADD_ONS").expect("KOPSRUN_ADD_ONS");
     let lab = two_machines("addons", "debian13");
-    let directory = lab.run(&["fetch-add-ons"]);
     let operator = "operator-crds.yaml tigera-operator.yaml custom-resources.yaml";
     for (files, pods, code, words) in [
         ("kube-flannel.yml", "10.244.0.0/16", 2, ACCEPTED),
