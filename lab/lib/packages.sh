@@ -2,17 +2,23 @@
 # are control-plane nodes, with etcd as a static pod.
 
 from_packages() { # version, hosts
-  local version=$1 first=$2 host token key
+  local version=$1 first=$2 host token key endpoint
   shift
   empty_machines "$version" "$@"
   : >"$STATE/packages"
   planes_among "$@" | xargs >"$STATE/etcd"
   at_once follow_install_guide "$@"
+  endpoint=$(address "$first"):6443
+  if [ -n "${BALANCED:-}" ]; then
+    at_once follow_balancer_guide "$@"
+    endpoint=$API_NAME:8443
+  fi
   token=$(openssl rand -hex 3).$(openssl rand -hex 8)
   key=$(openssl rand -hex 32)
   # The registry has CoreDNS under the name that kubeadm asks for.
   {
-    kubeadm_first "$first" "$token" "$key" | sed "/^dns:/d; /^cgroupDriver:/d; s|^networking: {|&podSubnet: $EMPTY_PODS, |"
+    kubeadm_first "$first" "$token" "$key" | sed "/^dns:/d; /^cgroupDriver:/d; s|^networking: {|&podSubnet: $EMPTY_PODS, |
+      s|^kubernetesVersion: .*|kubernetesVersion: $version|; s|^controlPlaneEndpoint: .*|controlPlaneEndpoint: $endpoint|"
     proxy_settings "$EMPTY_PODS"
   } | put "$first" /root/kubeadm.yaml 600
   made_by_kubeadm "$first" init --upload-certs --ignore-preflight-errors="$(ignored_preflight)"
@@ -25,8 +31,57 @@ from_packages() { # version, hosts
   addons_ready ""
 }
 
+API_NAME=api.lab.test
+
+# As kubeadm's guide to high availability has it: haproxy and keepalived are services of the control-plane nodes. The balancer has another
+# port than the API servers, and the name of the virtual IP is only in /etc/hosts.
+follow_balancer_guide() { # host
+  local host=$1 plane planes virtual=$NET.251 log interface
+  planes=$(cat "$STATE/etcd")
+  log=$(host_dir "$host")/apt.log
+  echo "$virtual $API_NAME" >>"$(host_dir "$host")/root/etc/hosts"
+  [[ " $planes " == *" $host "* ]] || return 0
+  inside "$host" env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends haproxy keepalived >"$log" 2>&1 ||
+    die "haproxy and keepalived can't be installed on $host: $(tail -5 "$log")"
+  interface=$(inside "$host" ip -o addr show to "$(address "$host")" | awk '{print $2}')
+  {
+    printf '%s\n' defaults '  mode tcp' '  timeout connect 5s' '  timeout client 1h' '  timeout server 1h' \
+      'frontend apiserver' '  bind *:8443' '  default_backend apiservers' 'backend apiservers' '  option httpchk GET /healthz'
+    for plane in $planes; do echo "  server $plane $(address "$plane"):6443 check check-ssl verify none"; done
+  } | put "$host" /etc/haproxy/haproxy.cfg
+  printf '%s\n' '#!/bin/sh' 'exec systemctl is-active -q haproxy' | put "$host" /etc/keepalived/check_balancer.sh 755
+  put "$host" /etc/keepalived/keepalived.conf <<TEXT
+vrrp_script balancer {
+    script "/etc/keepalived/check_balancer.sh"
+    interval 3
+    timeout 20
+    weight -10
+    user root
+}
+vrrp_instance api {
+    state BACKUP
+    interface $interface
+    virtual_router_id 51
+    priority $((104 - ${host//[!0-9]/}))
+    unicast_src_ip $(address "$host")
+    unicast_peer {
+$(for plane in $planes; do [ "$plane" = "$host" ] || echo "        $(address "$plane")"; done)
+    }
+    virtual_ipaddress {
+        $virtual
+    }
+    track_script {
+        balancer
+    }
+}
+TEXT
+  inside "$host" sh -c 'systemctl enable -q haproxy keepalived && systemctl restart haproxy keepalived' || die "the balancer doesn't start on $host"
+}
+
+# The machine lists only the package source of its own minor version.
 follow_install_guide() { # host
-  local host=$1 keyring=/etc/apt/keyrings/kubernetes-apt-keyring.gpg path=core:/stable:/${EMPTY_VERSIONS%.*}/deb registry log
+  local version=${EMPTY_VERSIONS%% *}
+  local host=$1 keyring=/etc/apt/keyrings/kubernetes-apt-keyring.gpg path=core:/stable:/${version%.*}/deb registry log
   log=$(host_dir "$host")/apt.log
   printf '%s\n' overlay br_netfilter | put "$host" /etc/modules-load.d/k8s.conf
   printf '%s = 1\n' net.ipv4.ip_forward net.bridge.bridge-nf-call-ip{,6}tables | put "$host" /etc/sysctl.d/k8s.conf

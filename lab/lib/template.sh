@@ -31,8 +31,8 @@ clone() {
 # "PROGRAM VERSION" of a layout's name.
 layout_of() {
   case $1 in
-    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v1.34.3) echo "${1%%-*} ${1#*-}" ;;
-    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION and packages-v1.34.3" ;;
+    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v1.33.4 | packages-v1.34.3 | balanced-v1.34.3) echo "${1%%-*} ${1#*-}" ;;
+    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-v1.33.4, packages-v1.34.3 and balanced-v1.34.3" ;;
   esac
 }
 
@@ -40,7 +40,7 @@ layout_of() {
 template_dir() {
   local sum sources=
   # Its hosts trust the key of one repository.
-  [[ $1 != packages-* ]] || sources=$(choose_sources "${1#*-}"; fetch_sources_once; cat "$HERE/empty.sh" "$(sources_store)"/packages/*/*/*/deb/Release.key) || exit
+  [[ $1 != packages-* && $1 != balanced-* ]] || sources=$(choose_sources "${1#*-}"; fetch_sources_once; cat "$HERE/empty.sh" "$(sources_store)"/packages/*/*/*/deb/Release.key) || exit
   sum=$(echo "${LAB_ETCD:-} $*$sources" | sha256sum | cut -c1-8)
   echo "$STORE/templates/$1-$(recipe)-$sum"
 }
@@ -75,6 +75,7 @@ make_template() { # directory, layout, hosts
       kubernetes | kubespray) KEYS=ec; etcd "$(etcd_beside "$version")" $(planes_among "$@"); "$program" "$version" "$@"; nodes_ready "" $# ;;
       kubeadm) kubeadm "$version" "$@" ;;
       packages) from_packages "$version" "$@" ;;
+      balanced) BALANCED=yes from_packages "$version" "$@" ;;
     esac
     [ "$program" = etcd ] || let_go_of_leases "$@"
     each power_off "$@"
@@ -124,5 +125,5 @@ until_cloned_cluster_serves() { # layout, when it was powered on, hosts
   case $layout in etcd-*) return 0 ;; esac
   for host in $planes; do serving "$host"; done
   nodes_ready "$since" $#
-  case $layout in kubespray-* | packages-*) addons_ready "$since" ;; esac
+  case $layout in kubespray-* | packages-* | balanced-*) addons_ready "$since" ;; esac
 }

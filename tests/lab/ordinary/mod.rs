@@ -1,3 +1,7 @@
 //! Clusters and inventories as people have them. Needs root and the lab.
 
+mod balanced;
+mod guide;
+mod jobs;
+mod loopback_members;
 mod public_addresses;

@@ -1,5 +1,6 @@
 //! A cluster of kubespray in a cloud: SSH goes to a public address, and the inventory has neither `ip` nor `etcd_member_name`.
 
+use super::jobs;
 use crate::likeness::{assert_healthy, start_cluster};
 use crate::machines::TestLab;
 use crate::machines::kubernetes::KubeCluster;
@@ -13,7 +14,10 @@ fn add_public_address(lab: &TestLab, host: &str) {
     let private = lab.run(&["ip", host]);
     let public = private.trim().replace(PRIVATE, PUBLIC);
     let interface = format!("$(ip -o addr show to {PRIVATE}0/24 | awk '{{print $2}}')");
-    lab.sh(host, &format!("ip addr add {public}/24 dev {interface}"));
+    lab.sh(
+        host,
+        &format!("ip addr replace {public}/24 dev {interface}"),
+    );
 }
 
 fn start_cloud_cluster(name: &str) -> KubeCluster {
@@ -49,11 +53,44 @@ fn a_member_is_found_without_its_address_in_the_inventory() {
 
     lab.sh("node2", "systemctl stop etcd");
     lab.kopsrun(&["remove-node", "node3", "--yes", "--without-backup"])
-        .says(5, &["quorum"]);
+        .says(5, &["etcd3 is healthy"]);
     assert_eq!(lab.sh("node3", "systemctl is-active etcd"), "active");
 
     lab.sh("node2", "systemctl start etcd");
     assert_healthy(&cluster, "a refusal");
+
+    // kube-vip has mounted the administrator's kubeconfig.
+    let count_mounts = |ending: &str| {
+        lab.sh(
+            "node2",
+            &format!("grep -lsF 'admin.conf{ending} ' /proc/[0-9]*/mountinfo | wc -l"),
+        )
+    };
+    assert_ne!(count_mounts(""), "0");
+    lab.succeed(&["certs", "renew", "--limit", "node2", "--yes"]);
+    cluster.until("kube-vip has the new file", || {
+        count_mounts("//deleted") == "0" && count_mounts("") != "0"
+    });
+
+    // The lab keeps the network of a machine that is off, and doesn't know of this address.
+    lab.sh("node3", &format!("ip addr flush to {PUBLIC}0/24"));
+    lab.run(&["kill", "node3"]);
+    cluster.until("node3 is not Ready", || {
+        cluster
+            .kubectl(&["get", "node", "node3"])
+            .contains("NotReady")
+    });
+    lab.succeed(&[
+        "remove-node",
+        "node3",
+        "--yes",
+        "--fenced",
+        "--without-backup",
+    ]);
+    let members = lab.etcdctl("node2", &["member", "list"]);
+    assert_eq!(members.lines().count(), 2, "{members}");
+    let balancer = lab.sh("node5", "cat /etc/nginx/nginx.conf");
+    assert!(!balancer.contains(&format!("{PRIVATE}13")), "{balancer}");
 }
 
 #[test]
@@ -63,20 +100,12 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     let status = cluster.0.succeed(&["status"]).text();
     assert!(!status.contains("external load balancer"), "{status}");
 
+    jobs::schedule_verified_backup(&cluster.0);
     for host in ["node1", "node4"] {
         cluster.0.start_newer_machine(host);
         add_public_address(&cluster.0, host);
-        cluster
-            .0
-            .succeed(&["replace-node", host, "--yes", "--accept-new-host-key", host]);
+        jobs::replace_node(&cluster.0, host);
     }
-    assert_healthy(&cluster, "two replacements");
-
-    cluster
-        .0
-        .succeed(&["remove-node", "node3", "--yes", "--without-backup"]);
-    let members = cluster.0.etcdctl("node2", &["member", "list"]);
-    assert_eq!(members.lines().count(), 2, "{members}");
-    let balancer = cluster.0.sh("node5", "cat /etc/nginx/nginx.conf");
-    assert!(!balancer.contains(&format!("{PRIVATE}13")), "{balancer}");
+    jobs::patch_node(&cluster.0, "node5");
+    assert_healthy(&cluster, "two replacements and a patch");
 }

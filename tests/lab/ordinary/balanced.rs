@@ -1,0 +1,87 @@
+//! Three control-plane nodes of kubeadm behind haproxy and keepalived, at a name in `/etc/hosts` and port 8443.
+
+use super::jobs;
+use crate::likeness::{assert_healthy, start_cluster};
+
+const ASK_VIRTUAL_IP: &str = "curl -sk --max-time 5 https://api.lab.test:8443/readyz || true";
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+#[test]
+#[ignore = "make test-full"]
+fn a_new_control_plane_node_can_hold_the_virtual_ip() {
+    let mut cluster = start_cluster(
+        "balanced",
+        "balanced",
+        &["node1", "node2", "node3", "node4"],
+    );
+    // status doesn't wait for a host that is slow after its start.
+    cluster.until("status counts all holders", || {
+        let status = cluster.0.kopsrun(&["status"]).text();
+        status.contains("3 of 3 control-plane nodes can hold it")
+    });
+    let zone = format!("{ZONE}=zone-a");
+    cluster.kubectl(&[
+        "label",
+        "node",
+        "node1",
+        &zone,
+        "--field-manager=cloud-controller-manager",
+    ]);
+    cluster.kubectl(&["label", "node", "node1", "disk=ssd"]);
+    cluster.kubectl(&["annotate", "node", "node1", "example.org/rack=7"]);
+    for host in ["node2", "node3"] {
+        cluster.0.sh(
+            host,
+            "install -d -m 700 /root/.kube; cp /etc/kubernetes/admin.conf /root/.kube/config",
+        );
+    }
+
+    jobs::schedule_verified_backup(&cluster.0);
+    cluster.0.start_newer_machine("node1");
+    let said = jobs::replace_node(&cluster.0, "node1");
+    assert!(
+        said.contains("2 of 3 control-plane nodes can hold it") && said.contains(ZONE),
+        "{said}"
+    );
+    cluster.0.start_newer_machine("node4");
+    let lab = &cluster.0;
+    jobs::replace_node(lab, "node4");
+    jobs::patch_node(lab, "node4");
+    assert_healthy(&cluster, "two replacements and a patch");
+
+    let metadata = cluster.kubectl(&[
+        "get",
+        "node",
+        "node1",
+        "-o=jsonpath={.metadata.labels}{.metadata.annotations}",
+    ]);
+    assert!(
+        metadata.contains("ssd")
+            && metadata.contains("example.org/rack")
+            && !metadata.contains(ZONE),
+        "{metadata}"
+    );
+    assert_eq!(
+        lab.sh("node1", "stat -c %a /root/.kube /root/.kube/config | xargs"),
+        "700 600"
+    );
+
+    let holders = || {
+        ["node1", "node2", "node3"]
+            .map(|host| !lab.sh(host, "ip -o addr show to 10.99.0.251").is_empty())
+    };
+    cluster.until("one node has the virtual IP", || {
+        holders().iter().filter(|holds| **holds).count() == 1
+    });
+    for host in ["node2", "node3"] {
+        lab.sh(host, "systemctl stop keepalived haproxy");
+    }
+    cluster.until("the new node serves the virtual IP", || {
+        lab.sh("node4", ASK_VIRTUAL_IP) == "ok"
+    });
+    let findings = lab.kopsrun(&["doctor"]).text();
+    assert!(
+        findings.contains("1 of 3 control-plane nodes can hold it"),
+        "{findings}"
+    );
+}

@@ -1,0 +1,141 @@
+//! The cluster of kubeadm's install guide: one control-plane node, packages on hold, and only the package source of its own minor version.
+
+use super::jobs;
+use crate::likeness::assert_healthy;
+use crate::machines::TestLab;
+use crate::machines::kubernetes::{KubeCluster, NEW, OLD};
+
+const HOSTS: [&str; 2] = ["node1", "node4"];
+const CACHE: &str = "
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: cache}
+spec:
+  selector: {matchLabels: {app: cache}}
+  template:
+    metadata: {labels: {app: cache}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers: [{name: cache, image: registry.k8s.io/pause:3.10.1}]
+      volumes: [{name: scratch, emptyDir: {}}]
+";
+
+fn start_guide_cluster(name: &str) -> KubeCluster {
+    let cluster = KubeCluster::of_lab(TestLab::with(name, &format!("packages-{OLD}"), &HOSTS));
+    let lab = &cluster.0;
+
+    // The inventory is the one that `init` writes.
+    lab.write(
+        ".kube/config",
+        &lab.sh("node1", "cat /etc/kubernetes/admin.conf"),
+    );
+    lab.write(".ssh/known_hosts", &lab.run(&["known-hosts"]));
+    std::fs::remove_file(lab.inventory()).expect("the lab's inventory");
+    let key = format!(
+        "--private-key={}",
+        lab.disk("node1").join("../../../id").display()
+    );
+    lab.bare(&[
+        "init",
+        "--from=kubeadm",
+        "--user=root",
+        &key,
+        "--to=inventory.yml",
+    ])
+    .says(0, &["login works on 2 of 2"]);
+    cluster
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_minor_upgrade_needs_only_the_minor_version() {
+    let cluster = start_guide_cluster("guideupgrade");
+    let lab = &cluster.0;
+    cluster.apply(CACHE);
+    cluster.kubectl(&["rollout", "status", "deployment/cache"]);
+    cluster.kubectl(&[
+        "-n=kube-system",
+        "set",
+        "env",
+        "deployment/coredns",
+        "EDITED=yes",
+    ]);
+    cluster.kubectl(&["-n=kube-system", "rollout", "status", "deployment/coredns"]);
+    jobs::schedule_verified_backup(lab);
+
+    // pkgs.k8s.io has TLS and needs no variable. The lab's mirror has none.
+    lab.kopsrun(&["upgrade", "--to", "1.34", "--plan"])
+        .says(5, &["`kube_package_repository`"]);
+    let variables = lab.run(&["empty-vars", OLD]);
+    let mirror = variables
+        .lines()
+        .find(|line| line.contains("kube_package_repository"));
+    lab.write("group_vars/all.yml", mirror.expect("a mirror").trim());
+
+    lab.kopsrun(&["upgrade", "--to", "1.34", "--yes"])
+        .says(5, &["default/cache", "--delete-emptydir-data"]);
+    lab.kopsrun(&[
+        "upgrade",
+        "--to",
+        "1.34.99",
+        "--plan",
+        "--delete-emptydir-data",
+    ])
+    .says(5, &["no package source has Kubernetes v1.34.99", NEW]);
+    lab.run_on_terminal(&["upgrade", "--to", "1.34"])
+        .says(0, &[&format!("{NEW} runs on 2 nodes")]);
+
+    assert_eq!(cluster.kubelets(), [NEW, NEW].join(" "));
+    assert_eq!(
+        lab.sh("node4", "apt-mark showhold | xargs"),
+        "kubeadm kubectl kubelet"
+    );
+    let pods = |workload| {
+        cluster.kubectl(&[
+            "-n=kube-system",
+            "get",
+            workload,
+            "-o=jsonpath={.spec.template.spec}",
+        ])
+    };
+    assert!(pods("deployment/coredns").contains("EDITED"));
+    assert!(pods("daemonset/kube-proxy").contains(NEW));
+    jobs::patch_node(lab, "node4");
+    assert_healthy(&cluster, "an upgrade and a patch");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
+    let mut cluster = start_guide_cluster("guiderefused");
+    cluster.0.start_newer_machine("node4");
+    let lab = &cluster.0;
+    jobs::replace_node(lab, "node4");
+
+    lab.sh("node4", "sed -i /failSwapOn/d /var/lib/kubelet/config.yaml; echo '/swap none swap sw 0 0' >>/etc/fstab");
+    lab.kopsrun(&["patch", "--limit", "node4", "--reboot", "always", "--plan"])
+        .says(5, &["node4 would have swap"]);
+    lab.sh(
+        "node4",
+        "echo 'failSwapOn: false' >>/var/lib/kubelet/config.yaml",
+    );
+
+    let flag = "{name: controllers, value: 'bootstrapsigner,tokencleaner'}";
+    let settings = format!(
+        "kubelet_max_pods: 50\nkubeadm_cluster_configuration: {{controllerManager: {{extraArgs: [{flag}]}}}}\n"
+    );
+    lab.write("group_vars/all.yml", &settings);
+    let applied = lab.kopsrun(&["apply", "--yes", "--without-backup"]);
+    assert!(
+        applied.code != 0 && applied.text().contains("a test Deployment got no pod"),
+        "{applied}"
+    );
+    lab.sh(
+        "node1",
+        "! grep -q controllers=boot /etc/kubernetes/manifests/kube-controller-manager.yaml",
+    );
+
+    lab.write("group_vars/all.yml", "kubelet_max_pods: 50\n");
+    lab.kopsrun(&["apply", "--plan"])
+        .says(0, &["kubelet_max_pods", "were not compared"]);
+}
