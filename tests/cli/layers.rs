@@ -103,3 +103,20 @@ fn folders_of_operations_import_in_one_direction() {
         }
     }
 }
+
+/// A variable that is read by a string has no type, and nobody knows that it is read.
+#[test]
+fn variables_are_read_only_through_their_declarations() {
+    // These two list the names that an inventory has, to say which are misspelt or have no effect.
+    const LISTING: [&str; 2] = ["inventory_names.rs", "kubespray_variables.rs"];
+
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
+    for name in ["operations", "healing", "server"] {
+        for path in sources(&crates.join(name)) {
+            let code: String = fs::read_to_string(&path).expect("a source").split_whitespace().collect();
+            let reads = ["inventory.vars(", "inventory.group_vars(", "variables::unsupported("];
+            let is_listing = LISTING.iter().any(|file| path.ends_with(file));
+            assert!(is_listing || !reads.iter().any(|read| code.contains(read)), "{}", path.display());
+        }
+    }
+}
