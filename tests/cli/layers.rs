@@ -113,10 +113,21 @@ fn variables_are_read_only_through_their_declarations() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
     for name in ["operations", "healing", "server"] {
         for path in sources(&crates.join(name)) {
-            let code: String = fs::read_to_string(&path).expect("a source").split_whitespace().collect();
-            let reads = ["inventory.vars(", "inventory.group_vars(", "variables::unsupported("];
+            let code: String = fs::read_to_string(&path)
+                .expect("a source")
+                .split_whitespace()
+                .collect();
+            let reads = [
+                "inventory.vars(",
+                "inventory.group_vars(",
+                "variables::name_unsupported(",
+            ];
             let is_listing = LISTING.iter().any(|file| path.ends_with(file));
-            assert!(is_listing || !reads.iter().any(|read| code.contains(read)), "{}", path.display());
+            assert!(
+                is_listing || !reads.iter().any(|read| code.contains(read)),
+                "{}",
+                path.display()
+            );
         }
     }
 }
