@@ -4,6 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::warnings;
 use crate::operations::engine::RunMode;
 use crate::operations::ops::add_node::AddOptions;
 use clap::Args;
@@ -19,7 +20,8 @@ control-plane nodes to kube_control_plane (and etcd).
 
 A new node gets the binaries, services and settings of the healthy nodes, with
 its own names. With `provisioner: kubeadm`, kubeadm joins it. Of several worker
-nodes, one joins and is tested before the others.";
+nodes, one joins and is tested before the others. Several etcd members join in
+turn, each in a run of its own.";
 
 /// Add worker or control-plane nodes to the cluster
 #[derive(Debug, Args)]
@@ -54,5 +56,27 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
         plan_only: args.plan,
         yes: args.yes,
     };
-    args.operation.execute(options, mode, &site, context)
+    let runs = options.split_into_runs(&site);
+
+    let mut first_site = Some(site);
+    for (index, options) in runs.iter().enumerate() {
+        // What an earlier run has read of the cluster is no longer true.
+        let site = match first_site.take() {
+            Some(site) => site,
+            None => args.operation.site(context)?,
+        };
+        let exit_code = args
+            .operation
+            .execute(options.clone(), mode, &site, context)?;
+        if exit_code != 0 {
+            for later in &runs[index + 1..] {
+                warnings::show(
+                    &format!("{} was not added", later.nodes.join(", ")),
+                    context,
+                );
+            }
+            return Ok(exit_code);
+        }
+    }
+    Ok(0)
 }

@@ -1,5 +1,6 @@
 //! `kopsrun add-node`: machines become nodes, and an etcd member where the inventory says so.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
@@ -43,6 +44,28 @@ enum NewNodes {
     /// None: only the etcd member is missing.
     Join(Option<JoinFindings>, RouteFindings),
     Replace(Box<(ReplaceOptions, NodeReplacement)>),
+}
+
+impl AddOptions {
+    /// The runs that add these nodes, in their order. Each etcd member has its own, because its plan depends on the members before it.
+    /// The other nodes share the first, so that a mistyped name is refused before any change.
+    pub fn split_into_runs(&self, site: &ClusterSite) -> Vec<Self> {
+        let (members, others): (Vec<_>, Vec<_>) = self
+            .nodes
+            .iter()
+            .cloned()
+            .partition(|host| is_member(site, host));
+        let alone = members.into_iter().map(|host| vec![host]);
+        (!others.is_empty())
+            .then_some(others)
+            .into_iter()
+            .chain(alone)
+            .map(|nodes| Self {
+                nodes,
+                ..self.clone()
+            })
+            .collect()
+    }
 }
 
 impl Operation for AddOptions {
