@@ -366,6 +366,7 @@ mod tests {
             version: "v1.34.3".to_owned(),
             through: None,
             nodes: (0..5000).map(node).collect(),
+            stalled: Vec::new(),
         };
         let paint = |all| {
             let mut report = ReportText::default();

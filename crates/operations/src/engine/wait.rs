@@ -14,6 +14,11 @@ pub struct WaitControl<'a> {
 }
 
 impl<'a> WaitControl<'a> {
+    /// For a report, which has no run that could show the wait.
+    pub(crate) const SILENT: Self = Self {
+        sink: &NullSink,
+        stop: None,
+    };
     /// For a wait in the middle of a change, or in an undo: to give up there would leave the change half done.
     #[must_use]
     pub(crate) fn uninterruptible(self) -> Self {
@@ -91,11 +96,7 @@ impl<'a> WaitControl<'a> {
 
 /// A pause of a second or less between two readings, where there is no run to show it. `-vvv` does.
 pub(crate) async fn pause(what: &str, time: Duration) {
-    let control = WaitControl {
-        sink: &NullSink,
-        stop: None,
-    };
-    control.begin(what).pause(time, "").await.ok();
+    WaitControl::SILENT.begin(what).pause(time, "").await.ok();
 }
 
 /// For work that changes no host. None: it was given up, a second after the operator's signal. That second lets a request that takes a

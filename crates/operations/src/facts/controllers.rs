@@ -40,6 +40,14 @@ pub(crate) async fn find_stalled(
     Ok(stalled.into_keys().collect())
 }
 
+/// The same for a report, which waits only as long as a leader needs to renew its Lease twice.
+///
+/// # Errors
+/// The Leases can't be read.
+pub(crate) async fn find_stalled_now(kube: &KubeClient) -> Result<Vec<&'static str>, StepFailure> {
+    find_stalled(kube, Duration::from_secs(5), WaitControl::SILENT).await
+}
+
 async fn read_renewals(
     kube: &KubeClient,
 ) -> Result<BTreeMap<&'static str, Timestamp>, StepFailure> {

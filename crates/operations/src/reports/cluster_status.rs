@@ -14,7 +14,7 @@ use crate::facts::certs::list_certs::{
 use crate::facts::certs::rotation;
 use crate::facts::etcd::status::{self, EtcdStatus};
 use crate::facts::node;
-use crate::facts::{cluster_identity, recent_backup};
+use crate::facts::{cluster_identity, controllers, recent_backup};
 use crate::steps::create::{ClusterPresence, find_cluster};
 use crate::tools::backup::schedule::JobOverview;
 use futures::future::join_all;
@@ -75,6 +75,9 @@ pub struct KubernetesOverview {
     pub version: String,
     pub through: Option<String>,
     pub nodes: Vec<NodeLine>,
+    /// The scheduler or the controller manager, if nobody renews its Lease.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalled: Vec<String>,
     /// For pages that read more: a new connection would wait for every control-plane node that is down.
     #[serde(skip)]
     pub client: Option<KubeClient>,
@@ -199,6 +202,11 @@ pub async fn with_certificates(
         advice = NO_CLUSTER_HINTS.map(str::to_owned).into();
     }
     problems.extend(kubernetes.iter().flat_map(|k| describe_unready(&k.nodes)));
+    for program in kubernetes.iter().flat_map(|k| &k.stalled) {
+        let failure = controllers::describe_stalled(program);
+        problems.push(failure.message);
+        advice.extend(failure.hints);
+    }
     for line in listing
         .certificates
         .iter()
@@ -342,7 +350,14 @@ async fn read_kubernetes_until(
 
 async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailure> {
     let kube: KubeClient = node::open(site).await?;
-    let (version, all) = tokio::try_join!(kube.version(), kube.nodes())?;
+    let (version, all, stalled) = tokio::join!(
+        kube.version(),
+        kube.nodes(),
+        controllers::find_stalled_now(&kube)
+    );
+    let (version, all) = (version?, all?);
+    // A kubeconfig that may only read nodes still gets its overview.
+    let stalled = stalled.unwrap_or_default();
     let control_plane_hosts = groups::control_plane_hosts(site);
     let members = etcd_hosts(site);
     let is = |node: &Node, host: &str| node::find(site, std::slice::from_ref(node), host).is_some();
@@ -375,6 +390,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
         version,
         through: kube.host(),
         nodes: all.iter().map(line).collect(),
+        stalled: stalled.into_iter().map(str::to_owned).collect(),
         client: Some(kube),
     })
 }

@@ -7,7 +7,7 @@ use crate::facts::machine::{check_start_at_boot, read_machine};
 use crate::facts::node::{self, own_machine};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
-use crate::facts::{control_plane, controllers};
+use crate::facts::{api_requests, control_plane, controllers};
 use crate::steps::{supervise, update_apiservers};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -16,21 +16,14 @@ use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
-use kopsrun_journal::NullSink;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A leader renews its Lease twice within this time.
-const RENEWAL: Duration = Duration::from_secs(5);
 /// A process that is younger may be one of a crash loop. It allows for a host's clock that is somewhat behind.
 const YOUNG_SECONDS: i64 = 30;
 /// How long a young process may take to show that it stays up. A slow host needs seconds for each look.
 const WATCH: Duration = Duration::from_secs(12);
-const SILENT_WAIT: WaitControl<'static> = WaitControl {
-    sink: &NullSink,
-    stop: None,
-};
 
 /// `hosts`: those that let us in as root.
 pub(super) async fn check(
@@ -51,6 +44,7 @@ pub(super) async fn check(
             tokio::try_join!(
                 check_pods(&kube, &nodes),
                 check_webhooks(&kube),
+                check_api_services(&kube),
                 check_volumes(&kube, &nodes)
             )
         };
@@ -60,9 +54,9 @@ pub(super) async fn check(
             tokio::join!(machines, cluster, likeness, devices);
         findings.extend(devices);
         findings.extend(drift);
-        let (pods, webhooks, volumes) = cluster?;
+        let (pods, webhooks, apis, volumes) = cluster?;
         let unlisted = Vec::from_iter(check_inventory(site, &nodes));
-        Ok::<_, StepFailure>([machines.concat(), pods, webhooks, volumes, unlisted].concat())
+        Ok::<_, StepFailure>([machines.concat(), pods, webhooks, apis, volumes, unlisted].concat())
     };
     let all = all.await.unwrap_or_else(|why| {
         vec![DoctorFinding::new(
@@ -146,14 +140,14 @@ async fn check_crash_loop(
     if !has_young || control_plane::find_stopped(machine).is_some() {
         return None;
     }
-    let watch = supervise::find_unstable(site, host, WATCH, SILENT_WAIT);
+    let watch = supervise::find_unstable(site, host, WATCH, WaitControl::SILENT);
     let why = Box::pin(watch).await.ok()??;
     Some(DoctorFinding::new(host, "controller", FindingState::Bad, why).advise(supervise::LOG_HINT))
 }
 
 async fn check_pods(kube: &KubeClient, nodes: &[Node]) -> Result<Vec<DoctorFinding>, StepFailure> {
     let (stalled, workloads) = tokio::try_join!(
-        controllers::find_stalled(kube, RENEWAL, SILENT_WAIT),
+        controllers::find_stalled_now(kube),
         WorkloadSet::read(kube, nodes, None)
     )?;
     let stalled = stalled.into_iter().map(controllers::describe_stalled);
@@ -204,7 +198,42 @@ async fn check_webhooks(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFai
             }
         }
     }
+
+    // A pod may be Ready and not answer. Only a request shows that.
+    if findings.is_empty()
+        && let Err(why) = api_requests::admit_pod(kube).await
+        && why.contains("failed calling webhook")
+    {
+        let message = format!("no pod can be created: {why}");
+        findings.push(
+            DoctorFinding::new(CLUSTER, "webhook", FindingState::Bad, message).advise(
+                "repair the pods of this webhook, or the network between them and the API servers",
+            ),
+        );
+    }
     Ok(findings)
+}
+
+/// While an aggregated API doesn't answer, no namespace can be deleted, and Helm and the garbage collector fail.
+async fn check_api_services(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFailure> {
+    let services = kube
+        .objects("/apis/apiregistration.k8s.io/v1/apiservices")
+        .await?;
+    let describe = |service: &Json| {
+        let name = service["metadata"]["name"].as_str()?;
+        let condition = list_items(&service["status"]["conditions"])
+            .find(|one| one["type"] == "Available" && one["status"] == "False")?;
+        let reason = condition["reason"].as_str().unwrap_or("no reason given");
+        let message = format!(
+            "the APIService {name} is not available ({reason}), so no namespace can be deleted"
+        );
+        Some(
+            DoctorFinding::new(CLUSTER, "api", FindingState::Warning, message).advise(format!(
+                "repair its pods; if its application is gone: kubectl delete apiservice {name}"
+            )),
+        )
+    };
+    Ok(services.iter().flatten().filter_map(describe).collect())
 }
 
 async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<bool, StepFailure> {
