@@ -295,9 +295,12 @@ fn end(
         ))
         .hint("renew the CA first: kopsrun certs renew --ca"));
     }
+    let old_length = old.not_after.duration_since(old.not_before);
     let length = match intent.options.days {
         Some(days) => hours(days),
-        None => old.not_after.duration_since(old.not_before),
+        // A copy of such a lifetime would expire at once. A year is kubeadm's.
+        None if old_length < hours(1) => hours(365),
+        None => old_length,
     };
     let wanted = (intent.begin + SKEW).checked_add(length);
     Ok(wanted.map_or(last, |wanted| wanted.min(last)))
