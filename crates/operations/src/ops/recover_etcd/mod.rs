@@ -16,7 +16,7 @@ use crate::engine::{
 };
 use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreOverrides};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use select_survivor::{LogEnd, read_log_ends};
+use select_survivor::read_log_ends;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -122,9 +122,16 @@ pub(super) async fn find_earlier_set(
         return Ok(None);
     };
     // Without `--from`, the data of another member count if they have gone further since.
-    let is_newer = |end: &LogEnd| end.cluster == rescued.cluster && end.index > rescued.index;
-    if options.from.is_none() && read_log_ends(&cx.site).await.values().any(is_newer) {
-        return Ok(None);
+    if options.from.is_none() {
+        for (host, end) in read_log_ends(&cx.site).await {
+            let end = end.map_err(|why| {
+                StepFailure::new(format!("{host} may have newer etcd data than the backup set {}, and they can't be read: {why}", rescued.set))
+                    .hint(format!("try again, or restore the data of that set: kopsrun recover --from {}", rescued.host))
+            })?;
+            if end.cluster == rescued.cluster && end.index > rescued.index {
+                return Ok(None);
+            }
+        }
     }
     Ok(select_survivor::is_all(cx, &rescued)
         .await?

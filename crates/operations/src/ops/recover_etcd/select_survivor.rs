@@ -206,21 +206,25 @@ pub(crate) struct LogEnd {
     pub(crate) index: u64,
 }
 
-/// By host, of the etcd hosts that are reachable and have readable data.
-pub(crate) async fn read_log_ends(site: &ClusterSite) -> BTreeMap<String, LogEnd> {
-    let remotes = status::remotes(site).await;
-    let read = remotes.iter().map(async |remote| {
-        let (host, identity) = stored_data::member_with_data(remote).await.ok()??;
-        let end = LogEnd {
-            cluster: identity.cluster,
-            index: position(&host).await.ok()?.index,
+/// By host, of the etcd hosts that are reachable and have data. An error: that host may have any data.
+pub(crate) async fn read_log_ends(
+    site: &ClusterSite,
+) -> BTreeMap<String, Result<LogEnd, StepFailure>> {
+    let read_end = async |remote| {
+        let Some((host, identity)) = stored_data::member_with_data(remote).await? else {
+            return Ok(None);
         };
-        Some((remote.name.clone(), end))
-    });
-    futures::future::join_all(read)
-        .await
-        .into_iter()
-        .flatten()
+        Ok(Some(LogEnd {
+            cluster: identity.cluster,
+            index: position(&host).await?.index,
+        }))
+    };
+    let remotes = status::remotes(site).await;
+    let ends = futures::future::join_all(remotes.iter().map(read_end)).await;
+    remotes
+        .iter()
+        .zip(ends)
+        .filter_map(|(remote, end)| Some((remote.name.clone(), end.transpose()?)))
         .collect()
 }
 

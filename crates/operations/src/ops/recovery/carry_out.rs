@@ -175,13 +175,29 @@ impl RecoverOptions {
         if cx.mode.plan_only {
             return Ok(());
         }
-        let mut now = read_log_ends(&cx.site).await;
+        let (mut now, mut unread) = (BTreeMap::new(), BTreeMap::new());
+        for (host, end) in read_log_ends(&cx.site).await {
+            match end {
+                Ok(end) => now.extend([(host, end)]),
+                Err(why) => unread.extend([(host, why)]),
+            }
+        }
         let Some(then) = read_intent::<BTreeMap<String, LogEnd>>(&cx.site, cx.run.id(), LOG_ENDS)?
         else {
             return Ok(cx
                 .run
                 .write_file(LOG_ENDS, serde_json::json!(now).to_string().as_bytes())?);
         };
+        // One that couldn't be read at the beginning either was part of what the operator agreed to.
+        unread.retain(|host, _| then.contains_key(host) && Some(host) != self.from.as_ref());
+        if let Some((host, why)) = unread.pop_first() {
+            let why = format!(
+                "{host} may have newer etcd data than when this run began, and they can't be read: {why}"
+            );
+            return Err(StepFailure::new(why)
+                .hint("try again, or see what a new recovery would keep: kopsrun recover --plan")
+                .into());
+        }
         // A restore of this set that was interrupted has written its own data.
         let begun = find_earlier_intent(cx)?.filter(|begun| begun.set == set);
         let restored = begun.map(|begun| begun.cluster_id());
