@@ -65,9 +65,13 @@ impl BackupSet {
             return None;
         };
         let mark: DrillVerification = serde_json::from_slice(&text).ok()?;
+        (self.is_whole() && self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
+    }
+
+    /// Returns true if no file of the set is missing or truncated. Their contents are not read.
+    pub fn is_whole(&self) -> bool {
         let size_here = |name: &str| Some(self.dir.entry(name).symlink_metadata().ok()?.len());
-        let is_whole = self.directory.has_only_manifests || self.manifest.has_all_files(&size_here);
-        (is_whole && self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
+        self.directory.has_only_manifests || self.manifest.has_all_files(&size_here)
     }
 
     /// Returns true if the set has Kubernetes data, but its drill ran without an API server.

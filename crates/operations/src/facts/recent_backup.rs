@@ -10,7 +10,7 @@ use std::time::Duration;
 /// How old it may be unless the person says otherwise.
 pub const USUAL: Duration = Duration::from_hours(24);
 
-/// Sets of etcd that are this cluster's, the oldest first.
+/// Sets of etcd that are this cluster's and have all their files, the oldest first.
 ///
 /// Looked for here, where sets are made and proven: what lies in a store can't be restored before it was brought.
 pub(crate) fn sets(
@@ -23,7 +23,9 @@ pub(crate) fn sets(
     };
     let mut sets = kopsrun_backup::list(&site.backups)?.sets;
     sets.retain(|set| {
-        set.manifest.snapshot.is_some() && cluster_identity::check_same_cluster(set, meant).is_ok()
+        set.manifest.snapshot.is_some()
+            && set.is_whole()
+            && cluster_identity::check_same_cluster(set, meant).is_ok()
     });
     Ok(sets)
 }
