@@ -301,12 +301,19 @@ impl<'a> ClusterWatch<'a> {
             if self.cx.stop.is_cancelled() {
                 return report;
             }
-            // None of the plan's effects is promised now.
+            // None of the plan's effects is promised now, and those that came about are no damage.
+            let mut before = before.clone();
+            before
+                .nodes
+                .retain(|name, _| !effects.removed_nodes.contains(name));
+            before
+                .components
+                .retain(|(host, _)| !effects.retired_hosts.contains(host));
             let effects = PlanEffects {
                 new_planes: effects.new_planes.clone(),
                 ..PlanEffects::default()
             };
-            let (worse, _) = self.compare_once(before, &effects).await;
+            let (worse, _) = self.compare_once(&before, &effects).await;
             return report
                 .hints(shorten_list(worse).map(|line| format!("worse than before: {line}")));
         }
