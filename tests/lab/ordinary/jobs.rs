@@ -11,7 +11,7 @@ pub fn replace_node(lab: &TestLab, host: &str) -> String {
 /// The lab's controller has no systemd, so the job is run as cron would run it.
 pub fn schedule_verified_backup(lab: &TestLab) {
     let add = "backup schedule add nightly --every 1d --drill --print cron";
-    lab.succeed(&Vec::from_iter(add.split(' ')));
+    lab.succeed(&add.split(' ').collect::<Vec<_>>());
     lab.kopsrun(&["backup", "schedule", "run", "nightly"])
         .says(0, &["VERIFIED"]);
 }

@@ -355,7 +355,8 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
         kube.nodes(),
         controllers::find_stalled_now(&kube)
     );
-    let (version, all) = (version?, all?);
+    let version = version?;
+    let all = all?;
     // A kubeconfig that may only read nodes still gets its overview.
     let stalled = stalled.unwrap_or_default();
     let control_plane_hosts = groups::control_plane_hosts(site);

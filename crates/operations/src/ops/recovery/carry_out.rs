@@ -175,11 +175,16 @@ impl RecoverOptions {
         if cx.mode.plan_only {
             return Ok(());
         }
-        let (mut now, mut unread) = (BTreeMap::new(), BTreeMap::new());
+        let mut now = BTreeMap::new();
+        let mut unread = BTreeMap::new();
         for (host, end) in read_log_ends(&cx.site).await {
             match end {
-                Ok(end) => now.extend([(host, end)]),
-                Err(why) => unread.extend([(host, why)]),
+                Ok(end) => {
+                    now.insert(host, end);
+                }
+                Err(why) => {
+                    unread.insert(host, why);
+                }
             }
         }
         let Some(then) = read_intent::<BTreeMap<String, LogEnd>>(&cx.site, cx.run.id(), LOG_ENDS)?

@@ -151,7 +151,11 @@ impl KubernetesChange {
         let is_new_minor = self
             .targets()
             .any(|target| target.before.minor != version.minor);
-        let urls: BTreeSet<&String> = repositories.values().filter(|_| is_new_minor).collect();
+        let urls: BTreeSet<&String> = if is_new_minor {
+            repositories.values().collect()
+        } else {
+            BTreeSet::new()
+        };
         let notes = urls.iter().map(|url| {
             format!(
                 "the nodes get this package source, with its key: {url}/v{}.{}",

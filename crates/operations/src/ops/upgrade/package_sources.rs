@@ -100,8 +100,8 @@ pub(super) async fn choose_repositories(
         {
             return Err(refuse_missing(&remotes[0].name, version, &offer.versions));
         }
-        if let Some(repository) =
-            repository.filter(|_| offer.is_none_or(|offer| offer.is_of_repository))
+        if let Some(repository) = repository
+            && offer.is_none_or(|offer| offer.is_of_repository)
         {
             chosen.extend(
                 remotes
@@ -136,8 +136,10 @@ fn refuse_missing(
 
 /// `1.35` or `v1.35`, with the patch number 0.
 fn parse_minor(text: &str) -> Option<ReleaseVersion> {
-    let is_minor = text.split('.').count() == 2;
-    ReleaseVersion::parse(&format!("{text}.0")).filter(|_| is_minor)
+    if text.split('.').count() != 2 {
+        return None;
+    }
+    ReleaseVersion::parse(&format!("{text}.0"))
 }
 
 /// The release of this minor version that an unfinished upgrade has begun with. A newer one may have come out since.

@@ -88,7 +88,8 @@ impl JoinContext {
         if !files.iter().any(|file| configures_virtual_ip(file.path())) {
             return Ok(());
         }
-        let (template, own) = (&self.peer.who.address, &new_node.who.address);
+        let template = &self.peer.who.address;
+        let own = &new_node.who.address;
         let interfaces = tokio::try_join!(
             find_interface(&self.peer.remote, template),
             find_interface(&new_node.remote, own)

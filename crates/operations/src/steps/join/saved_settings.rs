@@ -169,7 +169,8 @@ impl KubeletVersions {
     /// Today's settings, with the keys in which the old node differed, and then those that the inventory has `declared`. So nothing that
     /// was changed since the backup is set back. None: that leaves today's settings as they are.
     fn merge(self, declared: &Json) -> Option<Json> {
-        let (own, usual) = (self.own.as_object()?, self.usual.as_object()?);
+        let own = self.own.as_object()?;
+        let usual = self.usual.as_object()?;
         let mut merged = self.current.as_object()?.clone();
         for key in own.keys().chain(usual.keys()) {
             match own.get(key) {
