@@ -3,6 +3,7 @@
 
 REGISTRY_PORT=5000
 REPOSITORY_PORT=8081
+REPOSITORY_TLS_PORT=8444
 PROXY_PORT=3129
 
 # empty [VERSION] HOST...: these hosts lose the container runtime and the pod network that the lab's image has. A lab keeps its first version.
@@ -82,7 +83,7 @@ kubectl_on_plane() {
 
 sources_store() { echo "$BUILT/sources-$({ cat "$HERE/empty-sources.sh"; echo "$EMPTY_VERSIONS"; } | sha256sum | cut -c1-8)"; }
 
-# Both listen at the address of the lab's bridge.
+# All listen at the address of the lab's bridge.
 serve_sources() {
   local store
   store=$(sources_store)
@@ -90,6 +91,30 @@ serve_sources() {
   registry_settings "$store" "$NET.1:$REGISTRY_PORT" >"$STATE/registry.yml"
   in_background "$store/docker-registry" serve "$STATE/registry.yml"
   in_background "$store/busybox" httpd -f -p "$NET.1:$REPOSITORY_PORT" -h "$store/packages"
+  [ -e "$STATE/packages" ] || return 0
+  in_background socat "OPENSSL-LISTEN:$REPOSITORY_TLS_PORT,bind=$NET.1,fork,reuseaddr,verify=0,cert=$(repository_certificate)" "TCP:$NET.1:$REPOSITORY_PORT"
+}
+
+# Prints the path of a file with the certificate and the key of the repository's TLS port.
+repository_certificate() {
+  local file=$BUILT/repository.pem
+  [ -e "$file" ] || locked "$file.lock" make_repository_certificate "$file"
+  echo "$file"
+}
+
+make_repository_certificate() { # file
+  [ ! -e "$1" ] || return 0
+  openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj '/CN=lab repository' -addext "subjectAltName=IP:$NET.1" \
+    -keyout - 2>/dev/null >"$1.new" || die "the repository's certificate can't be made"
+  mv "$1.new" "$1"
+}
+
+# A machine trusts the repository as it trusts pkgs.k8s.io: by a CA that came with its system.
+trust_repository() { # host
+  local root
+  root=$(host_dir "$1")/root
+  openssl x509 -in "$(repository_certificate)" | tee -a "$root/etc/ssl/certs/ca-certificates.crt" >"$root/usr/share/ca-certificates/lab.crt"
+  echo lab.crt >>"$root/etc/ca-certificates.conf"
 }
 
 # proxy HOST...: these hosts reach no mirror, repository or registry but through a proxy. It wants a password, and as a company's proxy it
@@ -124,7 +149,7 @@ in_background() {
 # Those of labs that were removed, however that happened: their network is gone.
 stop_orphaned_sources() {
   local pid
-  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox|tinyproxy) " || true); do
+  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox|tinyproxy) |^socat OPENSSL-LISTEN:$REPOSITORY_TLS_PORT,bind=$NET.1," || true); do
     [ -n "$(ip netns identify "$pid" 2>/dev/null)" ] || kill "$pid" 2>/dev/null || true
   done
 }

@@ -114,6 +114,7 @@ seed() {
   ssh-keygen -q -t ed25519 -N '' -f "$root/etc/ssh/ssh_host_ed25519_key" -C "$host"
   # Clusters on empty machines have a network add-on, and a CoreDNS that doesn't start without another server to ask.
   if is_bare "$host" && [ -e "$STATE/sources" ]; then echo "nameserver $NET.1" >"$root/etc/resolv.conf"; else pod_network "$host" "$root"; fi
+  [ ! -e "$STATE/packages" ] || trust_repository "$host"
   install -d -m 700 "$root/root/.ssh"
   install -m 600 "$STATE/id.pub" "$root/root/.ssh/authorized_keys"
   for user in ops opspw; do

@@ -4,8 +4,8 @@
 from_packages() { # version, hosts
   local version=$1 first=$2 host token key endpoint
   shift
-  empty_machines "$version" "$@"
   : >"$STATE/packages"
+  empty_machines "$version" "$@"
   planes_among "$@" | xargs >"$STATE/etcd"
   at_once follow_install_guide "$@"
   endpoint=$(address "$first"):6443
@@ -86,7 +86,8 @@ follow_install_guide() { # host
   printf '%s\n' overlay br_netfilter | put "$host" /etc/modules-load.d/k8s.conf
   printf '%s = 1\n' net.ipv4.ip_forward net.bridge.bridge-nf-call-ip{,6}tables | put "$host" /etc/sysctl.d/k8s.conf
   gpg --no-options --dearmor <"$(sources_store)/packages/$path/Release.key" | put "$host" $keyring
-  echo "deb [signed-by=$keyring] http://$NET.1:$REPOSITORY_PORT/$path/ /" | put "$host" /etc/apt/sources.list.d/kubernetes.list
+  trust_repository "$host"
+  echo "deb [signed-by=$keyring] https://$NET.1:$REPOSITORY_TLS_PORT/$path/ /" | put "$host" /etc/apt/sources.list.d/kubernetes.list
   inside "$host" env DEBIAN_FRONTEND=noninteractive sh -c 'apt-get update && apt-get install -y --no-install-recommends containerd kubelet kubeadm kubectl &&
     apt-mark hold kubelet kubeadm kubectl && apt-get clean && systemctl enable kubelet && systemctl restart systemd-sysctl' >"$log" 2>&1 ||
     die "the packages can't be installed on $host: $(tail -5 "$log")"

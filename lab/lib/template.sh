@@ -31,8 +31,8 @@ clone() {
 # "PROGRAM VERSION" of a layout's name.
 layout_of() {
   case $1 in
-    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v1.33.4 | packages-v1.34.3 | balanced-v1.34.3) echo "${1%%-*} ${1#*-}" ;;
-    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-v1.33.4, packages-v1.34.3 and balanced-v1.34.3" ;;
+    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v1.33.4 | packages-v1.34.3 | balanced-v1.33.4) echo "${1%%-*} ${1#*-}" ;;
+    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION, packages-v1.33.4, packages-v1.34.3 and balanced-v1.33.4" ;;
   esac
 }
 
@@ -40,7 +40,7 @@ layout_of() {
 template_dir() {
   local sum sources=
   # Its hosts trust the key of one repository.
-  [[ $1 != packages-* && $1 != balanced-* ]] || sources=$(choose_sources "${1#*-}"; fetch_sources_once; cat "$HERE/empty.sh" "$(sources_store)"/packages/*/*/*/deb/Release.key) || exit
+  [[ $1 != packages-* && $1 != balanced-* ]] || sources=$(choose_sources "${1#*-}"; fetch_sources_once; cat "$HERE/empty.sh" "$(repository_certificate)" "$(sources_store)"/packages/*/*/*/deb/Release.key) || exit
   sum=$(echo "${LAB_ETCD:-} $*$sources" | sha256sum | cut -c1-8)
   echo "$STORE/templates/$1-$(recipe)-$sum"
 }
