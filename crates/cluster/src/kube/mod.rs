@@ -157,6 +157,14 @@ impl KubeClient {
         self.dialer.as_ref().map(FailoverDialer::host)
     }
 
+    /// Returns the port at which the API server of [`Self::host`] listens, or [`PORT`] with a kubeconfig on the controller.
+    pub async fn server_port(&self) -> u16 {
+        match &self.dialer {
+            Some(dialer) => dialer.port().await,
+            None => PORT,
+        }
+    }
+
     /// The version of the API server that answers, like `v1.34.2`.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use crate::steps::closed_ports::{
     ClosedPort, ETCD_PORTS, KUBELET_PORT, can_connect, refuse_closed, while_listening,
 };
 use futures::future::join_all;
-use kopsrun_cluster::kube::{Node, PORT, is_ready};
+use kopsrun_cluster::kube::{Node, is_ready};
 use std::time::Duration;
 
 const CONNECT: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ impl JoinContext {
         all: &[Node],
     ) -> Result<(), StepFailure> {
         let mut ports = vec![KUBELET_PORT];
-        ports.extend(self.plane.then_some(PORT));
+        ports.extend(self.plane.then_some(self.api_port));
         ports.extend(
             ETCD_PORTS
                 .iter()
@@ -69,7 +69,7 @@ impl JoinContext {
                 &new_node.remote,
             )
         }));
-        let wanted = if self.plane { ports } else { &[PORT] };
+        let wanted = if self.plane { ports } else { &[self.api_port] };
         let outbound = wanted.iter().map(|port| {
             (
                 &new_node.remote,

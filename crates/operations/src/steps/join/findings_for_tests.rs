@@ -30,6 +30,7 @@ impl JoinFindings {
             cx: cluster.cx.clone(),
             kube: cluster.kube.clone(),
             peer,
+            api_port: kopsrun_cluster::kube::PORT,
             witness: None,
             annotations: Default::default(),
             version: String::new(),

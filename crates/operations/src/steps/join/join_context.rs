@@ -17,7 +17,7 @@ use crate::steps::provisioner::NodeProvisioner;
 use crate::tools::bundle::supply::BundleSupply;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, PORT, is_on, is_ready};
+use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
 use serde_json::Value as Json;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -44,6 +44,8 @@ pub(super) struct NewNode {
 pub(super) struct JoinContext {
     pub(super) cx: RunContext,
     pub(super) kube: KubeClient,
+    /// The port at which the API servers listen. A load balancer may have another.
+    pub(super) api_port: u16,
     pub(super) peer: TemplateNode,
     /// The node that is most like the template.
     pub(super) witness: Option<TemplateNode>,
@@ -178,7 +180,7 @@ impl JoinContext {
             StepFailure::new("the IP address of the control-plane node is unknown")
                 .hint("set `ip` for the control-plane hosts in the inventory")
         })?;
-        Ok(format!("https://{}:{PORT}", url_host(&address)))
+        Ok(format!("https://{}:{}", url_host(&address), self.api_port))
     }
 }
 

@@ -162,6 +162,7 @@ pub(crate) async fn observe(
         witness,
         cx: cx.clone(),
         kube: kube.clone(),
+        api_port: kube.server_port().await,
         version,
         bundles,
         socket: join_context::socket(&peer_node),
