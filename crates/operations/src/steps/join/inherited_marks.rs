@@ -5,8 +5,9 @@
 use crate::facts::node;
 use crate::facts::node::field_writers::{FieldWriter, describes_machine, find_writer};
 use crate::steps::labels_taints::NodeMarks;
+use crate::steps::maintenance_cordon::by_a_run;
 use crate::wording::list_some;
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{Node, cordoned_by};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -26,6 +27,9 @@ pub(super) struct InheritedMarks {
     /// The keys of the labels that don't follow.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<String>,
+    /// Who has cordoned the old node, unless a run has. The cordon doesn't follow: it is usually there because that machine was sick.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cordoned_by: Option<String>,
 }
 
 impl InheritedMarks {
@@ -58,10 +62,12 @@ impl InheritedMarks {
                 && !node::internal_addresses(node)
                     .any(|address| value.split('/').next() == Some(address))
         });
+        let cordon = cordoned_by(node).filter(|cordon| !by_a_run(cordon));
         Self {
             marks,
             annotations,
             left_out,
+            cordoned_by: cordon.map(|cordon| cordon.by),
         }
     }
 
@@ -88,6 +94,11 @@ impl InheritedMarks {
             notes.push(format!(
                 "labels that a controller or the kubelet has set, and that are not copied: {} (to keep one, add it to `node_labels`)",
                 list_some(&self.left_out)
+            ));
+        }
+        if let Some(by) = &self.cordoned_by {
+            notes.push(format!(
+                "{old} is cordoned by {by}, but the new node will take pods"
             ));
         }
         notes
@@ -139,7 +150,7 @@ mod tests {
                     written_by("kopsrun", "annotations", &["heal.kopsrun.io/state"]),
                 ],
             },
-            "spec": { "taints": [{ "key": "unhealthy", "effect": "NoSchedule" }, { "key": "gpu", "effect": "NoSchedule" }] },
+            "spec": { "unschedulable": true, "taints": [{ "key": "unhealthy", "effect": "NoSchedule" }, { "key": "gpu", "effect": "NoSchedule" }] },
             "status": { "addresses": [{ "type": "InternalIP", "address": "10.0.0.4" }] },
         });
         InheritedMarks::from_node(
@@ -163,6 +174,12 @@ mod tests {
                 .keys()
                 .eq(["projectcalico.org/ASNumber"])
         );
+    }
+
+    #[test]
+    fn the_plan_says_that_a_cordon_ends() {
+        let notes = inherit().describe("node4").join("\n");
+        assert!(notes.contains("but the new node will take pods"), "{notes}");
     }
 
     #[test]
