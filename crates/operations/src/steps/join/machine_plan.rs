@@ -7,6 +7,7 @@ use super::node_packages::PackagePlan;
 use super::saved_settings::SavedSettings;
 use crate::engine::StepFailure;
 use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
+use crate::facts::host::has_path;
 use crate::facts::node::field_writers::without_machine_labels;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
@@ -22,10 +23,13 @@ use futures::future::try_join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::Node;
-use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS};
+use kopsrun_cluster::machine::layout::{
+    KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, SUPER_ADMIN_KUBECONFIG,
+};
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter;
 
 /// Written by the role `kubernetes_node`.
 const SYSCTL_FILE: &str = "/etc/sysctl.d/99-kubernetes.conf";
@@ -122,7 +126,26 @@ impl JoinContext {
             notes.append(&mut plan.notes);
             new_node.plan = plan;
         }
+        if replaced.is_some() && self.lacks_super_admin().await? {
+            notes.push(format!(
+                "{} has no {SUPER_ADMIN_KUBECONFIG}, so the new node gets none; to make one there: kubeadm init phase kubeconfig super-admin",
+                self.peer.remote.name
+            ));
+        }
         Ok(notes)
+    }
+
+    /// kubeadm 1.29 and later leave this file only on the first control-plane node. Its key can't be revoked, so kopsrun makes none unasked.
+    async fn lacks_super_admin(&self) -> Result<bool, StepFailure> {
+        if !self.plane || !self.peer.kubeadm || kubeconfig::minor_version(&self.version) < 29 {
+            return Ok(false);
+        }
+        for other in iter::once(&self.peer).chain(&self.witness) {
+            if has_path(&other.remote, SUPER_ADMIN_KUBECONFIG).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn plan_machine(
