@@ -15,6 +15,8 @@ use std::time::Duration;
 pub const LEASES: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 /// A leader renews its Lease every two seconds, and another takes over after fifteen.
 pub const TAKEOVER: Duration = Duration::from_secs(20);
+/// After a restart, a new leader has to be elected and to fill its caches before it makes a pod.
+pub(crate) const PROOF_LIMIT: Duration = Duration::from_secs(120);
 const RENEWED_WITHIN: SignedDuration = SignedDuration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(500);
 

@@ -313,12 +313,8 @@ impl ApplyContext {
         let context = self.reconnect().await?;
         let facts = context.read_facts().await?;
         if has_restarted {
-            controllers::prove_deployments(
-                &context.kube,
-                controllers::TAKEOVER * 6,
-                self.cx.wait(),
-            )
-            .await?;
+            controllers::prove_deployments(&context.kube, controllers::PROOF_LIMIT, self.cx.wait())
+                .await?;
         }
         let mut drift = compare::compare(&facts);
         let has_surplus = !drift.hosts_with(DifferenceKind::Remove).is_empty();

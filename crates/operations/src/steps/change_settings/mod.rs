@@ -12,7 +12,7 @@ use crate::facts::configuration::installed::{add_stamp, has_stamp, settings_path
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
 use crate::facts::configuration::{pod, rules, running_kubelet};
 use crate::facts::machine::{read_machine, refuse_obstacles};
-use crate::facts::{api_requests, control_plane, node, settings};
+use crate::facts::{api_requests, control_plane, controllers, node, settings};
 use crate::steps::readiness::{self, ReadinessConditions};
 use crate::steps::rolling::{
     ChangeResult, NodeChange, RollingContext, RollingOptions, RollingTarget,
@@ -318,7 +318,20 @@ impl SettingsChange {
         watches: &[(ComponentWatch<'_>, bool)],
     ) -> Result<(), StepFailure> {
         let limit = rollout.options.ready_timeout.0.min(LONGEST_START);
-        let (mut started, mut written) = (Vec::new(), BTreeSet::new());
+        // Where the controllers don't work now, this change may be their repair, and another node may have the leader.
+        let changes_controllers = watches
+            .iter()
+            .any(|(watch, _)| watch.before.kind == ComponentKind::ControllerManager);
+        let prove_controllers =
+            |limit| controllers::prove_deployments(node.kube, limit, node.cx.wait());
+        let needs_proof =
+            changes_controllers && prove_controllers(controllers::TAKEOVER).await.is_ok();
+        if node.cx.stop.is_cancelled() {
+            return Err(StepFailure::stopped_by_operator());
+        }
+
+        let mut started = Vec::new();
+        let mut written = BTreeSet::new();
         for update in self.updates_of(&node.remote.name) {
             let mut files = update.files.clone();
             // Two components may read one file.
@@ -360,6 +373,12 @@ impl SettingsChange {
             if watch.wait_until_working(limit).await? != pid {
                 return Err(watch.fail("has restarted within the soak time"));
             }
+        }
+        if needs_proof {
+            // The proof is of the leader, and a node that was changed before this one may have become that only now.
+            prove_controllers(controllers::PROOF_LIMIT).await.map_err(|why| {
+                why.hint("nodes that were changed before keep the new settings: correct the inventory, then run this command again")
+            })?;
         }
         pending.commit().await
     }
