@@ -38,6 +38,8 @@ const OPEN: Duration = Duration::from_secs(20);
 /// For the plan of a run that begins while Kubernetes is down.
 pub(crate) const NOT_WATCHED: &str =
     "no API server is ready, so nodes and workloads are not checked";
+const STOPPED_EARLIER: &str =
+    "has not run since an earlier try of this command; see why: kopsrun doctor";
 const STILL_DOWN: &str = "still no API server is ready; see why: kopsrun doctor";
 const NOT_COMPARED: &str = "nodes and workloads were not checked; to do that: kopsrun doctor";
 
@@ -48,6 +50,8 @@ struct WorkloadBaseline {
     workloads: WorkloadSet,
     /// Host and program of those that ran.
     components: BTreeSet<(String, String)>,
+    #[serde(default)]
+    stopped_earlier: BTreeSet<(String, String)>,
 }
 
 /// This run is resumed, and has set out to change the cluster before.
@@ -64,6 +68,8 @@ pub(crate) struct ClusterHealth {
     pub(crate) listed_nodes: BTreeSet<String>,
     /// Host and program, of etcd and the control plane.
     pub(crate) components: BTreeSet<(String, String)>,
+    /// Those that ran before an earlier try of the same command, and didn't when this one began. Somebody may have stopped them on purpose.
+    pub(crate) stopped_earlier: BTreeSet<(String, String)>,
     /// Of scheduler and controller manager, those without a leader.
     pub(crate) stalled: Vec<&'static str>,
     pub(crate) workloads: WorkloadSet,
@@ -99,6 +105,17 @@ impl ClusterHealth {
         workloads.retain(|name, _| !effects.stranded_workloads.contains(name));
         found.extend(workloads.into_values());
         found
+    }
+
+    /// A sentence for each thing that isn't well, and for which this run is not to blame.
+    fn find_old_faults(&self, before: &Self, effects: &PlanEffects) -> Vec<String> {
+        let stopped = before.stopped_earlier.difference(&self.components);
+        let stopped = stopped.filter(|(host, _)| !effects.retired_hosts.contains(host));
+        let stopped =
+            stopped.map(|(host, program)| format!("{program} on {host} {STOPPED_EARLIER}"));
+        stopped
+            .chain(self.workloads.find_short().into_values())
+            .collect()
     }
 }
 
@@ -199,21 +216,24 @@ impl<'a> ClusterWatch<'a> {
         if let Some((run, mut earlier)) = earlier.filter(|(_, one)| is_recent(one)) {
             health.workloads.keep_better(&earlier.workloads);
             since = earlier.since;
-            // Only for the same run, and for hosts that still are servers: others may have left the cluster meanwhile.
+            // A host on which nothing runs may have left the cluster meanwhile.
             let is_server = |host: &String| health.components.iter().any(|(now, _)| now == host);
-            earlier
-                .components
-                .retain(|(host, _)| run.meta.id == self.cx.run.id() && is_server(host));
-            health.components.extend(earlier.components);
+            earlier.components.retain(|(host, _)| is_server(host));
+            earlier.stopped_earlier.retain(|(host, _)| is_server(host));
+            if run.meta.id == self.cx.run.id() {
+                health.components.append(&mut earlier.components);
+            }
+            health.stopped_earlier =
+                &(&earlier.components | &earlier.stopped_earlier) - &health.components;
         }
         // A later try no longer sees the pods that the operator has given up.
         let mut workloads = health.workloads.clone();
         workloads.forget(&effects.stranded_workloads);
-        let components = health.components.clone();
         let content = serde_json::json!(WorkloadBaseline {
             since,
             workloads,
-            components
+            components: health.components.clone(),
+            stopped_earlier: health.stopped_earlier.clone(),
         });
         self.cx
             .run
@@ -257,12 +277,13 @@ impl<'a> ClusterWatch<'a> {
                 .map(|one| (node::name(one).to_owned(), is_ready(one)))
                 .collect(),
             components: components.into_iter().flatten().flatten().collect(),
+            stopped_earlier: BTreeSet::new(),
             stalled: stalled?,
             workloads,
         })
     }
 
-    /// What is worse than before, and the workloads that are short of pods for other reasons.
+    /// What is worse than before, and what isn't well for other reasons.
     async fn compare_once(
         &self,
         before: &ClusterHealth,
@@ -284,7 +305,7 @@ impl<'a> ClusterWatch<'a> {
         match read.await {
             Ok(now) => (
                 now.find_regressions(before, effects),
-                now.workloads.find_short().into_values().collect(),
+                now.find_old_faults(before, effects),
             ),
             Err(why) => (vec![format!("Kubernetes can't be read: {why}")], Vec::new()),
         }
@@ -387,7 +408,9 @@ pub(crate) async fn report_joined(
 
 /// The hint is a line of the driver about the cluster's health, which a later operation makes obsolete.
 pub(crate) fn is_about_health(hint: &str) -> bool {
-    [NOT_COMPARED, STILL_DOWN].contains(&hint) || hint.contains(" pods Ready: ")
+    [NOT_COMPARED, STILL_DOWN].contains(&hint)
+        || hint.contains(" pods Ready: ")
+        || hint.ends_with(STOPPED_EARLIER)
 }
 
 /// Waits until these workloads are as Ready as before the run's first change. `otherwise`: what follows if they aren't, as a clause.
@@ -488,6 +511,25 @@ mod tests {
         );
         now.nodes = [("b".to_owned(), true)].into();
         assert!(now.find_regressions(&before, &removal).is_empty());
+    }
+
+    #[test]
+    fn a_component_that_an_earlier_try_stopped_is_named_until_it_runs() {
+        let scheduler = BTreeSet::from([("a".to_owned(), "kube-scheduler".to_owned())]);
+        let before = ClusterHealth {
+            stopped_earlier: scheduler.clone(),
+            ..ClusterHealth::default()
+        };
+        let effects = PlanEffects::default();
+
+        let mut now = ClusterHealth::default();
+        assert_eq!(
+            now.find_old_faults(&before, &effects),
+            [format!("kube-scheduler on a {STOPPED_EARLIER}")]
+        );
+
+        now.components = scheduler;
+        assert!(now.find_old_faults(&before, &effects).is_empty());
     }
 
     #[test]
