@@ -367,6 +367,7 @@ mod tests {
             through: None,
             nodes: (0..5000).map(node).collect(),
             stalled: Vec::new(),
+            leases_unread: None,
         };
         let paint = |all| {
             let mut report = ReportText::default();

@@ -78,6 +78,9 @@ pub struct KubernetesOverview {
     /// The scheduler or the controller manager, if nobody renews its Lease.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<String>,
+    /// Why their Leases can't be read. `stalled` says nothing then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leases_unread: Option<String>,
     /// For pages that read more: a new connection would wait for every control-plane node that is down.
     #[serde(skip)]
     pub client: Option<KubeClient>,
@@ -206,6 +209,12 @@ pub async fn with_certificates(
         let failure = controllers::describe_stalled(program);
         problems.push(failure.message);
         advice.extend(failure.hints);
+    }
+    if let Some(why) = kubernetes.as_ref().and_then(|k| k.leases_unread.as_ref()) {
+        problems.push(format!(
+            "it is unknown whether scheduler and controller manager work: {why}"
+        ));
+        advice.push("kopsrun needs the right to get Leases in kube-system".to_owned());
     }
     for line in listing
         .certificates
@@ -357,7 +366,8 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
     );
     let version = version?;
     let all = all?;
-    // A kubeconfig that may only read nodes still gets its overview.
+    // The rest of the overview is of use without the Leases.
+    let leases_unread = stalled.as_ref().err().map(|why| why.message.clone());
     let stalled = stalled.unwrap_or_default();
     let control_plane_hosts = groups::control_plane_hosts(site);
     let members = etcd_hosts(site);
@@ -392,6 +402,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
         through: kube.host(),
         nodes: all.iter().map(line).collect(),
         stalled: stalled.into_iter().map(str::to_owned).collect(),
+        leases_unread,
         client: Some(kube),
     })
 }
