@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 /// A file of the run record, with the id of the run that has done all its steps. That may be the run itself.
 const CLOSED: &str = "closed-by";
 const NODE_CHANGES: [&str; 3] = [NODE_JOINS[0], NODE_JOINS[1], "remove-node"];
+/// To resume one of these after another run has finished its work would begin a new rotation.
+const ROTATIONS: [&str; 2] = ["certs rotate", "secrets rotate"];
 
 /// Nobody has to finish its work any more.
 pub(crate) fn is_over(site: &ClusterSite, run: &RunSummary) -> bool {
@@ -26,6 +28,8 @@ pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
     };
     let why = if by == run.id() {
         "this run has done all its steps: there is nothing to resume".to_owned()
+    } else if is_rotation(run.meta()) {
+        format!("another run has finished this rotation or rolled it back: {by}")
     } else {
         let nodes = crate::wording::list_some(list_nodes(run.meta(), &["node", "nodes"]));
         format!("another run has replaced, added or removed {nodes} since this one stopped: {by}")
@@ -43,8 +47,21 @@ fn list_nodes<'a>(meta: &'a RunMeta, options: &[&str]) -> BTreeSet<&'a str> {
     values.filter_map(|value| value.as_str()).collect()
 }
 
-/// `later` has added, replaced or removed all nodes that `earlier` was about.
+fn is_rotation(meta: &RunMeta) -> bool {
+    ROTATIONS.contains(&meta.command.as_str())
+}
+
+/// `later` has added, replaced or removed all nodes that `earlier` was about, or has finished its rotation.
 fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
+    if is_rotation(later) {
+        // A child is resumed with its parent, which decides anew whether a rotation is needed.
+        let is_same_kind = later.command == earlier.command && earlier.parent.is_none();
+        let has_ended_rotation =
+            later.options["goal"] == "commit" || later.options["goal"] == "back";
+        let has_done_as_much = later.options["goal"] == earlier.options["goal"]
+            && (later.options["restart_pods"] == true || earlier.options["restart_pods"] != true);
+        return is_same_kind && (has_ended_rotation || has_done_as_much);
+    }
     let nodes = list_nodes(earlier, &["node", "nodes"]);
     !nodes.is_empty() && nodes.is_subset(&list_nodes(later, &["node", "nodes", "with"]))
 }
@@ -55,14 +72,19 @@ fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
 /// This run's record can't be written.
 pub(crate) fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
     let own = cx.run.meta();
-    if !NODE_CHANGES.contains(&own.command.as_str()) {
+    let commands: &[&str] = if is_rotation(own) {
+        &ROTATIONS
+    } else if NODE_CHANGES.contains(&own.command.as_str()) {
+        &NODE_CHANGES
+    } else {
         return Ok(());
-    }
-    if end != RunEnd::Done {
+    };
+    // A rotation that leaves the cluster worse stays open: its next try compares with what this one saw before.
+    if end != RunEnd::Done && !is_rotation(own) {
         cx.run.write_file(CLOSED, own.id.as_bytes())?;
     }
     for run in cx
-        .list_tries(&NODE_CHANGES, Timestamp::UNIX_EPOCH)
+        .list_tries(commands, Timestamp::UNIX_EPOCH)
         .unwrap_or_default()
     {
         let is_open =
@@ -122,5 +144,28 @@ mod tests {
         );
         assert!(!has_overtaken(&meta(json!({ "node": "a" })), &add_both));
         assert!(has_overtaken(&replace, &add_both));
+    }
+
+    #[test]
+    fn a_rotation_is_overtaken_by_the_next_run_of_its_kind() {
+        use crate::ops::{rotate_certs, rotate_secrets};
+        let [certs, secrets] = [rotate_certs::COMMAND, rotate_secrets::COMMAND]
+            .map(|command| RunMeta::new(command, &[], Vec::new()));
+        assert!(has_overtaken(&certs, &certs) && has_overtaken(&secrets, &secrets));
+        assert!(!has_overtaken(&certs, &secrets));
+
+        let with = |goal: &str, restart_pods: bool| RunMeta {
+            options: json!({ "goal": goal, "restart_pods": restart_pods }),
+            ..certs.clone()
+        };
+        assert!(has_overtaken(&with("commit", false), &with("rotate", true)));
+        assert!(!has_overtaken(
+            &with("rotate", false),
+            &with("rotate", true)
+        ));
+        assert!(!has_overtaken(
+            &with("rotate", true),
+            &with("commit", false)
+        ));
     }
 }
