@@ -24,7 +24,7 @@ use kopsrun_cluster::common_cause::{CommonCause, NAMED, merge_hints};
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
 };
-use kopsrun_journal::{EventRecord, RunEnd, RunEvent, RunState, RunSummary};
+use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -266,8 +266,7 @@ pub async fn with_certificates(
         .iter()
         .map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint))
         .fold(hosts, RunIdentity::merge);
-    let mut runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
-    runs.retain(|run| !was_locked_out(site, run));
+    let runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
     let overview = ClusterOverview {
         has_no_cluster,
         certificate: listing
@@ -471,19 +470,16 @@ impl BackupOverview {
     }
 }
 
-/// Such a run has seen nothing of the cluster, so it must not hide the run that had the lock.
-fn was_locked_out(site: &ClusterSite, run: &RunSummary) -> bool {
-    let is_locked =
-        |record: &EventRecord| matches!(record.event, RunEvent::RunFinished { exit_code: 6, .. });
-    run.state == RunState::Ended(RunEnd::Refused)
-        && kopsrun_journal::open(&site.runs, &run.meta.id)
-            .is_ok_and(|(_, records)| records.last().is_some_and(is_locked))
-}
-
 /// Of runs that set out to do the same, the last one tells how that stands: what it finished, no other waits for.
 fn latest(runs: &[RunSummary]) -> impl Iterator<Item = &RunSummary> {
-    let same = |a: &RunSummary, b: &RunSummary| {
-        (&a.meta.command, &a.meta.options) == (&b.meta.command, &b.meta.options)
+    let request = |run: &RunSummary| {
+        let mut options = run.meta.options.as_object().cloned().unwrap_or_default();
+        options.remove("yes");
+        (run.meta.command.clone(), options)
+    };
+    // A run that was refused has finished nothing.
+    let same = move |run: &RunSummary, later: &RunSummary| {
+        later.state != RunState::Ended(RunEnd::Refused) && request(run) == request(later)
     };
     let later = move |index: usize, run| runs[index + 1..].iter().any(|other| same(run, other));
     let all = runs.iter().enumerate();
@@ -508,4 +504,33 @@ fn open(run: &RunSummary) -> Option<RunningOperation> {
         by: format!("{}@{}", run.meta.user, run.meta.host),
         waits,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_journal::RunMeta;
+
+    /// Whether a run that was killed with `--yes` is still listed after one without it.
+    fn is_listed_after(end: RunEnd) -> bool {
+        let run = |yes: bool, state| RunSummary {
+            meta: RunMeta {
+                options: serde_json::json!({ "yes": yes }),
+                ..RunMeta::new("patch", &[], Vec::new())
+            },
+            state,
+            last: Timestamp::UNIX_EPOCH,
+        };
+        let runs = [
+            run(true, RunState::Killed),
+            run(false, RunState::Ended(end)),
+        ];
+        latest(&runs).any(|run| run.state == RunState::Killed)
+    }
+
+    #[test]
+    fn a_killed_run_is_listed_until_another_does_its_work() {
+        assert!(!is_listed_after(RunEnd::Done));
+        assert!(is_listed_after(RunEnd::Refused));
+    }
 }
