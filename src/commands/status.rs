@@ -135,10 +135,13 @@ fn draw(
         let text = format!("those of {workers} were not read; to see them: kopsrun certs list");
         report.field("certificates", LineTone::Dim, &text);
     }
-    // Backup sets are matched to the cluster by its identity, which its hosts have.
-    let (tone, text) = match (&overview.backup, &overview.etcd, &overview.certificate) {
-        (None, None, None) => (LineTone::Dim, "unknown".to_owned()),
-        (backup, ..) => describe_backup(backup.as_ref(), now),
+    let (tone, text) = if overview.is_unidentified {
+        (
+            LineTone::Dim,
+            "unknown without etcd; to see the sets of all clusters: kopsrun backup list".to_owned(),
+        )
+    } else {
+        describe_backup(overview.backup.as_ref(), now)
     };
     report.field("backup", tone, &text);
     for job in &overview.jobs {

@@ -57,6 +57,9 @@ pub struct ClusterOverview {
     /// A rotation of the CAs has begun, and is neither committed nor taken back.
     #[serde(default)]
     pub is_rotating: bool,
+    /// etcd doesn't say which cluster this is, and this controller hasn't seen it before. So `backup` is unknown, not none.
+    #[serde(default)]
+    pub is_unidentified: bool,
     pub backup: Option<BackupOverview>,
     /// This user's scheduled backups of the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -261,6 +264,7 @@ pub async fn with_certificates(
     for job in jobs.iter().filter(|job| job.last_error.is_some()) {
         problems.push(format!("schedule: the last run of {} failed", job.name));
     }
+    let is_unidentified = matches!(meant, Ok(None));
     let meant = meant.ok().flatten();
     let identity = meant
         .iter()
@@ -269,6 +273,7 @@ pub async fn with_certificates(
     let runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
     let overview = ClusterOverview {
         has_no_cluster,
+        is_unidentified,
         certificate: listing
             .certificates
             .iter()

@@ -78,10 +78,15 @@ pub(super) fn check_cluster(
             .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
         ),
     }
-    // Backup sets are matched to the cluster by its identity, which its hosts have.
-    let is_unidentified = unchecked.contains(&"etcd") && overview.backup.is_none();
-    if is_unidentified {
-        unchecked.push("backups");
+    if overview.is_unidentified {
+        findings.push(
+            of_all(
+                "backup",
+                FindingState::Warning,
+                "not checked: without etcd, it is unknown which sets are of this cluster",
+            )
+            .advise("see the sets of all clusters: kopsrun backup list"),
+        );
     }
     if !unchecked.is_empty() {
         let message = format!(
@@ -107,7 +112,7 @@ pub(super) fn check_cluster(
     }
     findings.extend(find_unreadable_backups(overview).or_else(|| {
         let (newest, job) = (overview.backup.as_ref(), overview.jobs.first());
-        (!is_unidentified).then(|| backup(newest, job, Timestamp::now()))
+        (!overview.is_unidentified).then(|| backup(newest, job, Timestamp::now()))
     }));
     findings.extend(overview.jobs.iter().map(|job| {
         match job.last_error {
