@@ -78,9 +78,17 @@ impl HostSubstitution {
     pub fn settings(&self, text: &str) -> String {
         let mut made = String::with_capacity(text.len());
         let mut before = "";
+        let mut is_filter = false;
         for piece in text.split_inclusive([' ', '\t', '\n', '"', '\'']) {
             let word = piece.trim_end_matches([' ', '\t', '\n', '"', '\'']);
-            made.push_str(&self.word(word, before));
+            // systemd's filter lists the peers, and the template stays one of them.
+            is_filter |= word.starts_with("IPAddressAllow=");
+            if is_filter {
+                made.push_str(word);
+            } else {
+                made.push_str(&self.word(word, before));
+            }
+            is_filter &= !piece.ends_with('\n') || word.ends_with('\\');
             made.push_str(&piece[word.len()..]);
             // A variable of a pod has its name in the line before.
             if !word.is_empty() && word != "value:" {
@@ -188,6 +196,15 @@ mod tests {
         }
         names.from.name = "kubernetes.corp.test".into();
         assert_eq!(names.name("kubernetes.default"), "kubernetes.default");
+    }
+
+    #[test]
+    fn a_filter_of_systemd_keeps_the_template() {
+        let filter = "IPAddressAllow=localhost 10.0.0.1 \\\n 10.0.0.1/32\n";
+        assert_eq!(
+            adoption().settings(&format!("{filter}Own=10.0.0.1\n")),
+            format!("{filter}Own=10.0.0.6\n")
+        );
     }
 
     #[test]
