@@ -138,4 +138,14 @@ fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
     lab.write("group_vars/all.yml", "kubelet_max_pods: 50\n");
     lab.kopsrun(&["apply", "--plan"])
         .says(0, &["kubelet_max_pods", "were not compared"]);
+
+    lab.sh(
+        "node1",
+        "cd /etc/kubernetes/manifests; cp kube-scheduler.yaml kube-scheduler.yaml.bak",
+    );
+    let planned = lab.kopsrun(&["apply", "--plan"]).text();
+    assert!(
+        planned.contains("kube-scheduler.yaml.bak") && !planned.contains("matches"),
+        "{planned}"
+    );
 }

@@ -12,6 +12,7 @@ use crate::facts::configuration::declared::{DeclaredNodeFiles, ENCRYPT};
 use crate::facts::configuration::{CLUSTER, SettingsDrift, group_by_text, running_kubelet};
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
 use crate::facts::etcd::status;
+use crate::facts::machine::read_machine;
 use crate::facts::spec::ClusterSpec;
 use crate::facts::{encryption_faults, kubespray_variables, node};
 use crate::steps::create::prepare::has_own_packages;
@@ -99,6 +100,11 @@ pub(super) async fn read_settings(
         .notes
         .extend(machine_rules::warn_of_ipvs(&spec.proxy_overrides));
     compare_kubelets(live, kube, spec, &nodes, &mut found).await?;
+    let planes = nodes.iter().filter(|host| spec.is_plane(host));
+    let strays = try_join_all(planes.map(|host| find_stray_manifests(site, host))).await?;
+    for stray in strays.into_iter().flatten() {
+        found.add(DifferenceKind::Manual, stray);
+    }
     if let Some(wanted) = spec.encrypts_secrets {
         let planes = nodes.iter().filter(|host| spec.is_plane(host));
         let planes = planes.map(async |host| NodeEncryption::read(site.host(host).await?).await);
@@ -125,6 +131,27 @@ impl SettingsFindings {
     fn add(&mut self, kind: DifferenceKind, (host, text): (String, String)) {
         self.differences.push(HostDifference { host, kind, text });
     }
+}
+
+/// The manifest may be right, and the kubelet runs a copy of it with other flags. Returns the host and a sentence for each copy.
+async fn find_stray_manifests(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<Vec<(String, String)>, StepFailure> {
+    let machine = read_machine(&site.host(host).await?).await?;
+    let mut found = Vec::new();
+    for component in &machine.components {
+        let program = component.kind.program();
+        for copy in &component.copies {
+            found.push((
+                host.to_owned(),
+                format!(
+                    "the kubelet may run {program} from {copy}: move that file out of its directory"
+                ),
+            ));
+        }
+    }
+    Ok(found)
 }
 
 /// The files may be right, and the kubelets run with other settings.
