@@ -69,9 +69,11 @@ pub(super) async fn read_cluster(
         surplus: leaving_hosts::find_surplus(&live),
         voters: live.view.as_ref().map(ClusterView::voters),
     };
-    let expiring = renew_certs::find_due_hosts(site, &renew_options(&facts, options), cx).await?;
+    let expiring =
+        renew_certs::find_due_certificates(site, &renew_options(&facts, options), cx).await?;
+    facts.settings.notes.extend(expiring.hints);
     for host in &mut facts.hosts {
-        host.has_expiring_certificates = expiring.contains(&host.name);
+        host.has_expiring_certificates = expiring.hosts.contains(&host.name);
     }
     Ok(facts)
 }

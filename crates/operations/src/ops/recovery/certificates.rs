@@ -44,8 +44,8 @@ impl RecoverOptions {
         let options = renew_options(join_all(each).await.into_iter().flatten().collect());
         rotate_certs::refuse_expired_authority(&cx.site, &options.hosts).await?;
         Ok(
-            match renew_certs::find_due_hosts(&cx.site, &options, Some(cx)).await {
-                Ok(due) if due.is_empty() => Vec::new(),
+            match renew_certs::find_due_certificates(&cx.site, &options, Some(cx)).await {
+                Ok(due) if due.hosts.is_empty() => Vec::new(),
                 // All of them, so that a later try has the same options, and finishes this one.
                 Ok(_) => options.hosts,
                 Err(why) => {

@@ -47,6 +47,15 @@ pub(super) struct RenewAccess {
     pub(super) damaged: Vec<String>,
 }
 
+impl RenewAccess {
+    pub(super) fn list_issuers(&self) -> Vec<String> {
+        self.leaves
+            .iter()
+            .map(|leaf| leaf.issued.issuer.clone())
+            .collect()
+    }
+}
+
 pub(super) async fn gather(
     site: &ClusterSite,
     options: &RenewOptions,

@@ -67,11 +67,7 @@ impl Operation for RenewOptions {
         let mut intent = collect_facts::intent(cx, self)?;
         let observed = collect_facts::gather(&cx.site, self).await?;
         let now = Timestamp::now();
-        let issuers = observed
-            .leaves
-            .iter()
-            .map(|leaf| leaf.issued.issuer.clone())
-            .collect();
+        let issuers = observed.list_issuers();
         let mut plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
         plan.remaining
             .add_authorities(issuers, &observed.trusted, now);
@@ -198,12 +194,20 @@ impl Operation for RenewOptions {
     }
 }
 
-/// The hosts on which a renewal would give a certificate more than `within` days, or finish an earlier try that `cx` can see. Changes nothing.
-pub(crate) async fn find_due_hosts(
+/// What a renewal would do, and what it would leave.
+pub(crate) struct DueCertificates {
+    /// Those on which it would give a certificate more than `within` days, or finish an earlier try.
+    pub(crate) hosts: BTreeSet<String>,
+    /// What to do about certificates that are due too, and that kopsrun can't renew.
+    pub(crate) hints: Vec<String>,
+}
+
+/// Changes nothing. Earlier tries count only with a `cx`.
+pub(crate) async fn find_due_certificates(
     site: &ClusterSite,
     options: &RenewOptions,
     cx: Option<&RunContext>,
-) -> Result<BTreeSet<String>, StepFailure> {
+) -> Result<DueCertificates, StepFailure> {
     let now = Timestamp::now();
     let intent = match cx {
         Some(cx) => collect_facts::intent(cx, options)?,
@@ -214,17 +218,24 @@ pub(crate) async fn find_due_hosts(
         },
     };
     let observed = collect_facts::gather(site, options).await?;
-    let plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
+    let issuers = observed.list_issuers();
+    let mut plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
+    plan.remaining
+        .add_authorities(issuers, &observed.trusted, now);
+
     // One that is short-lived, or whose CA expires soon, would be due again at once.
     let limit = now + facts::hours(options.within.unwrap_or_default());
     let due = plan
         .targets
         .into_iter()
         .filter(|target| target.not_after > limit);
-    Ok(due
-        .flat_map(|target| target.places)
-        .map(|place| place.host)
-        .collect())
+    Ok(DueCertificates {
+        hosts: due
+            .flat_map(|target| target.places)
+            .map(|place| place.host)
+            .collect(),
+        hints: plan.remaining.hints(),
+    })
 }
 
 /// Hosts that have something to change: members of etcd first, as the inventory has them.
