@@ -82,12 +82,25 @@ fn select_run(
     context: &CommandContext,
 ) -> Result<Option<String>, CliFailure> {
     let inventory = inventory_key(&context.named_sources(&args.operation.hosts));
-    let runs = list_unfinished(journal::list(root)?, &inventory);
+    let mut all = journal::list(root)?;
+    all.retain(|run| {
+        // A run that another controller began has no inventory.
+        let own = inventory_key(&run.meta.inventory);
+        !run.meta.only_plans() && (inventory.is_empty() || own.is_empty() || own == inventory)
+    });
+    let runs = list_unfinished(&all);
     let describe = |meta: &RunMeta| format!("{} (kopsrun {})", meta.id, meta.line());
     let why = match runs.as_slice() {
         [] => {
             if context.format == OutputFormat::Text {
                 context.print("there is no unfinished run: nothing to resume\n")?;
+                if let Some(meta) = find_undone(&all) {
+                    context.print(&format!(
+                        "the last run failed (kopsrun {}); to try it again: kopsrun resume {}\n",
+                        meta.line(),
+                        meta.id
+                    ))?;
+                }
             }
             return Ok(None);
         }
@@ -108,13 +121,16 @@ fn select_run(
     Err(failure.hint("to dismiss a run instead: kopsrun runs dismiss RUN"))
 }
 
-/// Runs that can be resumed, of one inventory or of all where it is empty. A later run of the same command replaces an earlier one.
-fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
-    runs.retain(|run| {
-        // A run that another controller began has no inventory.
-        let own = inventory_key(&run.meta.inventory);
-        !run.meta.only_plans() && (inventory.is_empty() || own.is_empty() || own == inventory)
-    });
+/// The last run that has changed anything, if it failed and was undone. An upgrade keeps the nodes that it had completed by then.
+fn find_undone(runs: &[RunSummary]) -> Option<&RunMeta> {
+    let last = runs
+        .iter()
+        .rfind(|run| run.meta.parent.is_none() && run.state != RunState::Ended(RunEnd::Refused))?;
+    (last.state == RunState::Ended(RunEnd::Unwound)).then_some(&last.meta)
+}
+
+/// Runs that can be resumed. A later run of the same command replaces an earlier one.
+fn list_unfinished(runs: &[RunSummary]) -> Vec<RunMeta> {
     let is_replaced = |index: usize, meta: &RunMeta| {
         runs[index + 1..].iter().any(|later| {
             later.state != RunState::Ended(RunEnd::Refused)
@@ -230,6 +246,18 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_undone_run_is_offered_until_another_changes_something() {
+        let [undone, refused, done] =
+            [RunEnd::Unwound, RunEnd::Refused, RunEnd::Done].map(|end| RunSummary {
+                meta: RunMeta::new("upgrade", &[], Vec::new()),
+                state: RunState::Ended(end),
+                last: jiff::Timestamp::UNIX_EPOCH,
+            });
+        assert!(find_undone(&[undone.clone(), refused]).is_some());
+        assert!(find_undone(&[undone, done]).is_none());
+    }
 
     #[test]
     fn an_operation_stays_with_its_inventory() {
