@@ -129,7 +129,13 @@ fn unfinished_runs_are_listed_and_dismissed() {
         ("yes or no", "ja\\n"),
         ("yes or no", "y\\n"),
     ];
-    assert_shows(&dismiss(&answers), 0, "dismissed the run");
+    let record = case.path().join(".local/state/kopsrun/runs").join(&begun);
+    std::fs::write(record.join("intents-in-etcd"), "/kopsrun/intents/b/").expect("written");
+    assert_shows(
+        &dismiss(&answers),
+        0,
+        "etcdctl del --prefix /kopsrun/intents/b/",
+    );
     run(&case, "resume").says(0, &["nothing to resume"]);
     run(&case, &format!("runs show {begun}")).says(0, &["dismissed by"]);
 }

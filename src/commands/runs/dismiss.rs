@@ -5,6 +5,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::shared_args::{OutputFormat, RecordArgs};
 use crate::cli::{prompt, run_record};
 use crate::journal::{self, EventSink, RecordedRun, RunEnd, RunEvent};
+use crate::operations::engine::list_shared_intents;
 use clap::Args;
 
 /// Dismiss an unfinished run that you will not resume
@@ -55,10 +56,12 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         (RunEnd::Failed, ExitKind::Failed)
     };
     let user = run_record::user(context);
+    let mut keys = Vec::new();
     let mut children = journal::list_since(&root, meta.started)?;
     children.retain(|run| run.meta.parent.as_ref() == Some(id) && run.is_unfinished());
     for id in children.iter().map(|run| &run.meta.id).chain([id]) {
         let (run, _) = RecordedRun::reopen(&root, id, &user, None)?;
+        keys.extend(list_shared_intents(run.dir()));
         run.emit_synced(RunEvent::RunFinished {
             end,
             exit_code: exit.code(),
@@ -68,11 +71,18 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         .map_err(run_record::unwritable)?;
     }
     match context.format {
-        OutputFormat::Text => context.print(&format!(
-            "dismissed the run {id}: kopsrun {}\n",
-            meta.line()
-        ))?,
-        OutputFormat::Json => context.print_json(&serde_json::json!({ "dismissed": id }))?,
+        OutputFormat::Text => {
+            context.print(&format!(
+                "dismissed the run {id}: kopsrun {}\n",
+                meta.line()
+            ))?;
+            for key in keys {
+                context.print(&format!("the same command still continues its work, also on other controllers; to end that: etcdctl del --prefix {key}\n"))?;
+            }
+        }
+        OutputFormat::Json => {
+            context.print_json(&serde_json::json!({ "dismissed": id, "intents": keys }))?;
+        }
     }
     Ok(0)
 }

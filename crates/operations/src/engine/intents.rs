@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::Arc;
 
 /// The commands whose runs finish each other's work, so steps below them look for their records.
@@ -24,7 +25,8 @@ pub(crate) const NODE_JOINS: [&str; 2] = [ADD_NODE, REPLACE_NODE];
 
 /// After this time, only the controller that has the run's record goes on with an intent in etcd: nobody else can dismiss that run.
 const SHARED_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// A file of the run record. It says that etcd has got the run's intents about nodes, and so knows whether they still count.
+/// A file of the run record, with a key in each line. It says that etcd has got the run's intents about nodes, and so knows whether they
+/// still count.
 const SHARED: &str = "intents-in-etcd";
 
 /// What a plan wants written down.
@@ -54,6 +56,12 @@ pub(super) struct IntentStore {
 
 fn intent_key(file: &str, node: &str) -> String {
     format!("/kopsrun/intents/{node}/{file}")
+}
+
+/// Returns the keys of etcd, or their prefixes, by which other controllers would finish the work of the run with this directory.
+pub fn list_shared_intents(run_directory: &Path) -> Vec<String> {
+    let keys = std::fs::read_to_string(run_directory.join(SHARED)).unwrap_or_default();
+    keys.lines().map(str::to_owned).collect()
 }
 
 /// The file of that run, if it has one.
@@ -194,7 +202,8 @@ impl RunContext {
                     .await
                     .map_err(StepFailure::from)?;
                 store.keys.insert(key);
-                self.run.write_file(SHARED, b"")?;
+                let keys: Vec<&str> = store.keys.iter().map(String::as_str).collect();
+                self.run.write_file(SHARED, keys.join("\n").as_bytes())?;
             }
             // After the key: a file without its key would look like work that somebody has finished.
             self.run

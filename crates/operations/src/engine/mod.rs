@@ -29,6 +29,7 @@ pub(crate) mod tagged_playbook;
 pub mod variables;
 mod wait;
 
+pub use intents::list_shared_intents;
 pub(crate) use operation::Operation;
 pub(crate) use plan::{OperationPlan, PlanEffects, PlanPart};
 pub use run_context::{RunContext, RunMode};
