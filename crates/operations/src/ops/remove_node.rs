@@ -7,6 +7,7 @@ use crate::steps::lock_cluster;
 use crate::steps::maintenance_cordon;
 use crate::steps::remove::RemoveGoal;
 use crate::steps::remove::{self, DRAIN, REMOVE, RemoveFindings, RemoveOptions};
+use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::EventSink;
 
 impl Operation for RemoveOptions {
@@ -50,20 +51,9 @@ impl Operation for RemoveOptions {
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         let node = facts.node_name();
-        if self.goal == RemoveGoal::Drain
-            && ended.is_done()
-            && let Err(why) = maintenance_cordon::keep_cordon(facts.kube(), node, &cx.run).await
-        {
-            cx.warn(
-                None,
-                format!("the node's annotation can't be updated with who drained it: {why}"),
-            );
-        }
         let done = match self.goal {
-            RemoveGoal::Drain => OperationReport::done(format!("{node} is drained and cordoned"))
-                .hint(format!(
-                    "to put it back into service: kopsrun node uncordon {node}"
-                )),
+            RemoveGoal::Drain if ended.is_done() => report_drained(cx, facts.kube(), node).await,
+            RemoveGoal::Drain => OperationReport::done(format!("{node} is drained")),
             RemoveGoal::Remove => {
                 OperationReport::done(format!("{node} is removed from the cluster"))
                     .hint(format!("remove {node} from the inventory"))
@@ -71,6 +61,22 @@ impl Operation for RemoveOptions {
             }
         };
         Ok(ended.into_report(cx, done, &format!("{node} stays in the cluster")))
+    }
+}
+
+/// Somebody may have uncordoned the node since the drain began, so it is read once more.
+async fn report_drained(cx: &RunContext, kube: &KubeClient, node: &str) -> OperationReport {
+    let uncordon = format!("to put it back into service: kopsrun node uncordon {node}");
+    match maintenance_cordon::keep_cordon(kube, node, &cx.run).await {
+        Ok(true) => OperationReport::done(format!("{node} is drained and cordoned")).hint(uncordon),
+        Ok(false) => OperationReport::failed(StepFailure::new(format!(
+            "{node} was drained, but is no longer cordoned, so it gets new pods"
+        )))
+        .hint("find who has uncordoned it, then run this command again"),
+        Err(why) => {
+            cx.warn(None, format!("its cordon can't be checked: {why}"));
+            OperationReport::done(format!("{node} is drained")).hint(uncordon)
+        }
     }
 }
 

@@ -70,20 +70,20 @@ pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result
     Ok(())
 }
 
-/// What this run keeps out of service stays so when it has ended, as its person's wish.
+/// What this run keeps out of service stays so when it has ended, as its person's wish. Returns whether the node is cordoned.
 pub async fn keep_cordon(
     kube: &KubeClient,
     name: &str,
     run: &RecordedRun,
-) -> Result<(), StepFailure> {
+) -> Result<bool, StepFailure> {
     let node = kube.node(name).await?;
     let cordon = node.as_ref().and_then(cordoned_by);
-    if cordon.is_some_and(|cordon| cordon.by == mark(run)) {
+    if cordon.as_ref().is_some_and(|cordon| cordon.by == mark(run)) {
         let meta = run.meta();
         let by = format!("{}@{}", meta.user, meta.host);
         kube.cordon(name, &by).await?;
     }
-    Ok(())
+    Ok(cordon.is_some())
 }
 
 /// Says what is true then.
