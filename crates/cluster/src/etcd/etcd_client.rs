@@ -152,12 +152,12 @@ impl EtcdCluster {
 
     /// Returns a client for a member, through its own host or, if that is unreachable, through another.
     pub(crate) async fn client(&self, member: &EtcdMember) -> Result<Client, EtcdError> {
-        self.connect_route(self.route_to(member)).await
+        self.connect_route(self.route_to(member)?).await
     }
 
     /// Returns a client for the etcd of a host.
     pub(crate) async fn host_client(&self, gate: &EtcdHost) -> Result<Client, EtcdError> {
-        self.connect_route(ClientRoute::to_host(gate)).await
+        self.connect_route(ClientRoute::to_host(gate)?).await
     }
 
     fn route_to(&self, member: &EtcdMember) -> Result<ClientRoute, EtcdError> {
@@ -165,11 +165,7 @@ impl EtcdCluster {
         ClientRoute::new(&member.client_urls, own)
     }
 
-    async fn connect_route(
-        &self,
-        route: Result<ClientRoute, EtcdError>,
-    ) -> Result<Client, EtcdError> {
-        let route = route?;
+    async fn connect_route(&self, route: ClientRoute) -> Result<Client, EtcdError> {
         if let Some(client) = self.clients.lock().await.get(&route) {
             return Ok(client.clone());
         }

@@ -216,7 +216,7 @@ impl NodeProber {
             .as_ref()
             .is_some_and(|node| ready(node) == "True");
         let known_member = self.member(watched, etcd);
-        let member = known_member.flatten();
+        let member = known_member.as_ref().ok().copied().flatten();
         let glance = async {
             match &remote {
                 None => (SshStatus::Unasked, ssh::HostReadings::default()),
@@ -271,7 +271,7 @@ impl NodeProber {
             });
         }
         let mut observation = self.observation(watched, ssh, member);
-        if known_member.is_none() {
+        if known_member.is_err() {
             // Nobody knows, so it counts as one that is needed.
             observation.member = Some(true);
         }
@@ -299,19 +299,23 @@ impl NodeProber {
         host.is_some_and(|host| etcd_hosts(&self.site).contains(host))
     }
 
-    /// The member on the node's machine, as the others see it. The outer `None`: it is unknown whether it has one, and which.
+    /// The member on the node's machine, as the others see it.
+    ///
+    /// # Errors
+    /// It is unknown whether the machine has one, and which.
     fn member<'a>(
         &self,
         watched: &WatchedNode,
         etcd: Option<&'a ClusterView>,
-    ) -> Option<Option<&'a Member>> {
+    ) -> Result<Option<&'a Member>, StepFailure> {
         let Some(host) = watched.host.as_deref().filter(|_| self.has_member(watched)) else {
-            return Some(None);
+            return Ok(None);
         };
         if let Some(node) = &watched.node {
             addresses::note_node(&self.site, host, node);
         }
-        identify_member(&self.site, etcd?, host).ok()
+        let etcd = etcd.ok_or_else(|| StepFailure::new("etcd doesn't answer"))?;
+        identify_member(&self.site, etcd, host)
     }
 
     fn observation(

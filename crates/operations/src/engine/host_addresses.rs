@@ -30,7 +30,7 @@ pub(crate) struct ObservedAddress {
     pub(crate) of_node: Option<IpAddr>,
 }
 
-fn is_ip(text: &str) -> bool {
+pub(crate) fn is_ip(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok()
 }
 

@@ -170,7 +170,7 @@ pub(crate) async fn check_repository(
         return Ok(());
     }
     let what = "`kube_package_repository`";
-    let offered = list_repository(site, remote, (&repository, what), version).await?;
+    let offered = list_repository(site, remote, &repository, what, version).await?;
     if let Some(others) = offered.filter(|offered| !offered.contains(&version)) {
         let others =
             Vec::from_iter(others.iter().rev().take(12).map(ToString::to_string)).join(", ");
@@ -193,7 +193,8 @@ pub(crate) async fn check_repository(
 pub(crate) async fn list_repository(
     site: &ClusterSite,
     remote: &RemoteHost,
-    (repository, what): (&str, &str),
+    repository: &str,
+    what: &str,
     version: ReleaseVersion,
 ) -> Result<Option<BTreeSet<ReleaseVersion>>, StepFailure> {
     let url = quote(&format!(

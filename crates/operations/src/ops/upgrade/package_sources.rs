@@ -46,8 +46,7 @@ async fn find_offer(
     let mut listed = Ok(BTreeSet::new());
     if let Some(repository) = repository {
         let what = format!("the package repository of v{}.{}", minor.major, minor.minor);
-        let answer =
-            package_manager::list_repository(site, remote, (repository, &what), minor).await;
+        let answer = package_manager::list_repository(site, remote, repository, &what, minor).await;
         match answer.transpose() {
             None => return Ok(None),
             Some(Ok(versions)) if versions.iter().any(&is_wanted) => {

@@ -4,6 +4,7 @@ use super::facts::MemberHost;
 use super::member_settings::address;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::host_addresses::is_ip;
 use crate::facts::etcd::host_members::is_named_after;
 use crate::facts::urls::{is_local, url_host};
 use kopsrun_cluster::EtcdMember;
@@ -19,10 +20,6 @@ pub(super) fn inventory_addresses(site: &ClusterSite, host: &str) -> InventoryAd
     values
         .map(|value| value.filter(|value| is_ip(value)).map(str::to_owned))
         .collect()
-}
-
-fn is_ip(text: &str) -> bool {
-    text.parse::<IpAddr>().is_ok()
 }
 
 /// The successor of a member gets its URLs. A further member gets URLs of the form that those of `peers` have. Pure.
