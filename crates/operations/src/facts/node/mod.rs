@@ -99,7 +99,7 @@ pub(crate) fn has_plane_label(node: &Node) -> bool {
     labels.any(|(key, _)| is_plane_role(key))
 }
 
-fn is_plane_role(key: &str) -> bool {
+pub(crate) fn is_plane_role(key: &str) -> bool {
     let role = key.strip_prefix("node-role.kubernetes.io/");
     matches!(role, Some("control-plane" | "master"))
 }

@@ -79,9 +79,16 @@ impl InheritedMarks {
             .keys()
             .chain(self.annotations.keys())
             .cloned();
-        let kept: Vec<String> = keys
+        let mut kept: Vec<String> = keys
             .chain(self.marks.taints.iter().map(ToString::to_string))
             .collect();
+        // That the role follows is no news, and the plan has to fit a screen.
+        kept.retain(|mark| {
+            !mark
+                .split(['=', ':'])
+                .next()
+                .is_some_and(node::is_plane_role)
+        });
 
         let mut notes = Vec::new();
         if !kept.is_empty() {
