@@ -119,6 +119,15 @@ pub(crate) fn plan_notes(
     Ok(load_own_files(site, run)?.notes.clone())
 }
 
+/// The operator has edited this playbook, such as `add-node.yml`. Fails if one of his step files is broken.
+pub(crate) fn is_edited(
+    site: &ClusterSite,
+    run: &RecordedRun,
+    playbook: &str,
+) -> Result<bool, StepFailure> {
+    Ok(load_own_files(site, run)?.is_edited(&format!("playbooks/{playbook}")))
+}
+
 /// A step file and where its roles are.
 pub(crate) struct StepFile {
     pub(crate) playbook: PathBuf,

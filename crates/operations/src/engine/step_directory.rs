@@ -197,6 +197,11 @@ pub struct OwnStepFiles {
 }
 
 impl OwnStepFiles {
+    /// `name` is relative to the directory of step files.
+    pub(super) fn is_edited(&self, name: &str) -> bool {
+        self.files.contains_key(name)
+    }
+
     /// Reads `dir`, and lays out the result in `root` to check it. Fails if a playbook couldn't run with these files.
     pub fn load(dir: &Path, request: &PlaybookRequest, root: &Path) -> Result<Self, StepFailure> {
         let own = Self::read(dir)?;

@@ -10,6 +10,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::HookFiles;
 use crate::engine::intents;
+use crate::engine::playbook_path;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanEffects, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
@@ -175,7 +176,11 @@ impl Operation for ReplaceOptions {
             opening: key.unwrap_or_default(),
             ..MemberParts::default()
         };
-        Ok(OperationPlan::new(title, order_steps(&node, &no_member)))
+        let mut part = order_steps(&node, &no_member);
+        if playbook_path::is_edited(&cx.site, &cx.run, "replace-node.yml")? {
+            part.notes.push("your replace-node.yml doesn't run here: it is for etcd members; nodes use remove-node.yml and add-node.yml".to_owned());
+        }
+        Ok(OperationPlan::new(title, part))
     }
 
     async fn report(
