@@ -196,6 +196,8 @@ define_variables! {
 define_variables! {
     KUBE_ENCRYPTION_ALGORITHM: String = "kube_encryption_algorithm";
     KUBE_ENCRYPTION_RESOURCES: Vec<String> = "kube_encryption_resources";
+    KUBELET_BINARY_CHECKSUM: Json = "kubelet_binary_checksum";
+    KUBELET_CHECKSUMS: Json = "kubelet_checksums";
     KUBELET_FAIL_CGROUP_V1: bool = "kubelet_fail_cgroup_v1";
     LOADBALANCER_APISERVER_LOCALHOST: bool = "loadbalancer_apiserver_localhost";
 }

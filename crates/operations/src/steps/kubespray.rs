@@ -3,9 +3,12 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure, tagged_playbook};
+use crate::facts::settings::parse_document;
 use indexmap::IndexMap;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::semantics::release_for_kubespray;
 use kopsrun_language::value::Value;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +17,12 @@ pub(crate) const FACTS: &[&str] = &["playbooks/facts.yml", "facts.yml"];
 pub(crate) const WORKERS: &[&str] = &["playbooks/scale.yml", "scale.yml"];
 pub(crate) const PLANES: &[&str] = &["playbooks/cluster.yml", "cluster.yml"];
 pub(crate) const UPGRADE: &[&str] = &["playbooks/upgrade_cluster.yml", "upgrade-cluster.yml"];
+
+/// The files with the checksum of each program that it can download, the newer first.
+const CHECKSUMS: &[&str] = &[
+    "roles/kubespray_defaults/vars/main/checksums.yml",
+    "roles/kubespray-defaults/defaults/main/checksums.yml",
+];
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KubesprayCheckout(PathBuf);
@@ -25,7 +34,7 @@ impl KubesprayCheckout {
             site.variable(host, variables::KUBESPRAY_DIR)?
                 .unwrap_or_default(),
         );
-        if dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
+        if dir.is_absolute() && find_file(&dir, WORKERS).is_some() {
             Ok(Self(dir))
         } else {
             Err(StepFailure::new(format!(
@@ -36,6 +45,18 @@ impl KubesprayCheckout {
         }
     }
 
+    /// Returns the versions of Kubernetes that it can install: it downloads none without a checksum. `None`: it keeps them in an
+    /// unknown place or form.
+    pub(crate) fn list_versions(&self) -> Option<BTreeSet<ReleaseVersion>> {
+        let checksums = parse_document(&std::fs::read(find_file(&self.0, CHECKSUMS)?).ok()?)?;
+        let versions = checksums["kubelet_checksums"]["amd64"].as_object()?.keys();
+        Some(
+            versions
+                .filter_map(|text| ReleaseVersion::parse(text))
+                .collect(),
+        )
+    }
+
     /// Run the playbook on `hosts` (none: on all of them), as its own documentation says. One that this version hasn't is skipped.
     pub(crate) async fn run(
         &self,
@@ -44,7 +65,7 @@ impl KubesprayCheckout {
         vars: IndexMap<String, Value>,
         cx: &RunContext,
     ) -> Result<(), StepFailure> {
-        let Some(file) = playbook(&self.0, names) else {
+        let Some(file) = find_file(&self.0, names) else {
             return Ok(());
         };
         let selection = hosts.unwrap_or("all");
@@ -89,8 +110,31 @@ pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSi
     Ok(site)
 }
 
-fn playbook(dir: &Path, names: &[&str]) -> Option<PathBuf> {
+fn find_file(dir: &Path, names: &[&str]) -> Option<PathBuf> {
     // Our own path, or the operator's.
     let mut files = names.iter().map(|name| dir.join(name));
     files.find(|file| file.is_file())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_and_new_checkouts_list_their_versions() {
+        for (file, prefix) in CHECKSUMS.iter().zip(["", "v"]) {
+            let dir = tempfile::tempdir().expect("a directory");
+            let checkout = KubesprayCheckout(dir.path().to_owned());
+            assert_eq!(checkout.list_versions(), None);
+
+            let path = dir.path().join(file);
+            std::fs::create_dir_all(path.parent().expect("a directory")).expect("made");
+            let text = format!(
+                "kubelet_checksums:\n  amd64:\n    {prefix}1.31.10: a\n    {prefix}1.31.9: b\n"
+            );
+            std::fs::write(path, text).expect("written");
+            let newest = checkout.list_versions().and_then(|all| all.last().copied());
+            assert_eq!(newest, ReleaseVersion::parse("1.31.10"));
+        }
+    }
 }

@@ -150,7 +150,8 @@ fn find_begun_release(facts: &UpgradeFacts, minor: u32) -> Option<ReleaseVersion
     (facts.is_begun || !has_control_plane || facts.nodes.iter().any(is_behind)).then_some(newest)
 }
 
-/// The newest release of a minor version that the first selected node can get. `None`: it has no packages, or they have no such release.
+/// The newest release of a minor version that the first selected node can get. `None`: nothing lists its releases, or its packages
+/// have none.
 async fn find_newest(
     site: &ClusterSite,
     facts: &UpgradeFacts,
@@ -168,13 +169,26 @@ async fn find_newest(
         return Ok(None);
     };
     let remote = site.host(&node.host).await?;
-    if NodeProvisioner::for_upgrade(site, &remote).await? != NodeProvisioner::Kubeadm
-        || site.variable(&node.host, variables::KUBE_BUNDLE)?.is_some()
-    {
-        return Ok(None);
+    let is_wanted = |one: &ReleaseVersion| (one.major, one.minor) == (minor.major, minor.minor);
+    match NodeProvisioner::for_upgrade(site, &remote).await? {
+        NodeProvisioner::Kubespray(checkout) => {
+            let Some(known) = checkout.list_versions() else {
+                return Ok(None);
+            };
+            let newest = known.into_iter().rfind(is_wanted).ok_or_else(|| {
+                StepFailure::new(format!(
+                    "the checkout in `kubespray_dir` has no checksums of Kubernetes {}.{}",
+                    minor.major, minor.minor
+                ))
+                .hint("set `kubespray_dir` to a release of kubespray that has them")
+            })?;
+            return Ok(Some(newest));
+        }
+        NodeProvisioner::Kubeadm
+            if site.variable(&node.host, variables::KUBE_BUNDLE)?.is_none() => {}
+        _ => return Ok(None),
     }
 
-    let is_wanted = |one: &ReleaseVersion| (one.major, one.minor) == (minor.major, minor.minor);
     let repository = find_repository(site, &remote).await?;
     let offer = find_offer(site, &remote, repository.as_deref(), minor, is_wanted).await?;
     Ok(offer.and_then(|offer| offer.versions.into_iter().rfind(is_wanted)))

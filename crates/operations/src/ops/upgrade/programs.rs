@@ -5,9 +5,13 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::node;
+use crate::steps::kubespray::KubesprayCheckout;
 use crate::steps::provisioner::NodeProvisioner;
+use crate::wording::list_some;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::Node;
 use kopsrun_safe_types::foreign::JoinName;
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +23,7 @@ pub(super) fn check(
     is_goal: bool,
 ) -> Result<(), StepFailure> {
     let version = &change.version;
+    let mut checked = BTreeSet::new();
     for target in change.targets() {
         let host = &target.node.host;
         match target.provisioner {
@@ -29,6 +34,13 @@ pub(super) fn check(
                 .hint(format!(
                     "upgrade one minor version at a time, each with its matching checkout; start with --to {version}"
                 )));
+            }
+            NodeProvisioner::Kubespray(ref checkout) => {
+                // Its list is long, so each checkout is read once.
+                if checked.insert(checkout) {
+                    check_checkout(site, host, checkout, version)?;
+                }
+                continue;
             }
             NodeProvisioner::Binaries => {}
             _ => continue,
@@ -46,6 +58,39 @@ pub(super) fn check(
         }
     }
     Ok(())
+}
+
+/// kubespray would fail at its download, when the node is drained already.
+fn check_checkout(
+    site: &ClusterSite,
+    host: &str,
+    checkout: &KubesprayCheckout,
+    version: &str,
+) -> Result<(), StepFailure> {
+    let (Some(known), Some(wanted)) = (checkout.list_versions(), ReleaseVersion::parse(version))
+    else {
+        return Ok(());
+    };
+    // A value that can't be rendered here may need kubespray's defaults, and is set all the same.
+    let has_own_checksum = [
+        variables::KUBELET_BINARY_CHECKSUM,
+        variables::KUBELET_CHECKSUMS,
+    ]
+    .into_iter()
+    .any(|name| site.variable(host, name) != Ok(None));
+    if known.contains(&wanted) || has_own_checksum {
+        return Ok(());
+    }
+
+    let newest = known.iter().rev().map(|one| format!("v{one}"));
+    Err(StepFailure::new(format!(
+        "{host}: the checkout in `kubespray_dir` has no checksums of Kubernetes {version}"
+    ))
+    .hint(format!(
+        "choose a version that it has: {}",
+        list_some(newest)
+    ))
+    .hint("or set `kubespray_dir` to a release of kubespray that has this one"))
 }
 
 /// As `kubernetes_source` of the role kubernetes_programs chooses it.
