@@ -39,6 +39,8 @@ pub struct TestLab {
     /// Size of the disks of new hosts, where they have one.
     disk: Option<&'static str>,
     home: tempfile::TempDir,
+    /// The file in `home` that commands get as `-i`.
+    pub inventory_name: &'static str,
     _guard: Option<guard::LabGuard>,
 }
 
@@ -144,6 +146,7 @@ impl TestLab {
             own,
             disk,
             home: tempfile::tempdir().expect("a directory"),
+            inventory_name: "inventory.yml",
         }
     }
 
@@ -176,7 +179,7 @@ impl TestLab {
     }
 
     pub fn inventory(&self) -> PathBuf {
-        self.home().join("inventory.yml")
+        self.home().join(self.inventory_name)
     }
 
     /// This test's own file: what it accepts, others don't see.

@@ -9,10 +9,13 @@ const COLUMNS: usize = 80;
 const ROWS: usize = 40;
 
 impl TestLab {
-    /// Answers every question with yes. `stdout` is what the terminal and its scrollback show in the end, `stderr` all that was written.
+    /// Answers every question with yes, or with its default. `stdout` is what the terminal and its scrollback show in the end, `stderr` all that was written.
     pub fn run_on_terminal(&self, words: &[&str]) -> FinishedCommand {
         let (program, words) = (env!("CARGO_BIN_EXE_kopsrun"), words.join(" "));
-        let line = format!("stty cols {COLUMNS} rows {ROWS}; '{program}' {words} -i inventory.yml");
+        let line = format!(
+            "stty cols {COLUMNS} rows {ROWS}; '{program}' {words} -i {}",
+            self.inventory_name
+        );
         let begin = Instant::now();
         let mut script = self.inside("script");
         script
@@ -26,6 +29,8 @@ impl TestLab {
             written.push(byte.expect("readable"));
             if written.ends_with(b"[y/n] ") {
                 keyboard.write_all(b"y\n").expect("typed");
+            } else if written.ends_with(b"Choose [1]: ") {
+                keyboard.write_all(b"\n").expect("typed");
             }
         }
         let written = String::from_utf8_lossy(&written).into_owned();

@@ -1,7 +1,9 @@
 //! Three control-plane nodes of kubeadm behind haproxy and keepalived, at a name in `/etc/hosts` and port 8443.
 
 use super::jobs;
-use crate::likeness::{assert_healthy, start_cluster};
+use crate::likeness::assert_healthy;
+use crate::machines::TestLab;
+use crate::machines::kubernetes::{KubeCluster, NEW, OLD};
 
 const ASK_VIRTUAL_IP: &str = "curl -sk --max-time 5 https://api.lab.test:8443/readyz || true";
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -9,11 +11,12 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 #[test]
 #[ignore = "make test-full"]
 fn a_new_control_plane_node_can_hold_the_virtual_ip() {
-    let mut cluster = start_cluster(
+    let hosts = ["node1", "node2", "node3", "node4"];
+    let mut cluster = KubeCluster::of_lab(TestLab::with(
         "balanced",
-        "balanced",
-        &["node1", "node2", "node3", "node4"],
-    );
+        &format!("balanced-{OLD}"),
+        &hosts,
+    ));
     // status doesn't wait for a host that is slow after its start.
     cluster.until("status counts all holders", || {
         let status = cluster.0.kopsrun(&["status"]).text();
@@ -43,11 +46,22 @@ fn a_new_control_plane_node_can_hold_the_virtual_ip() {
         said.contains("2 of 3 control-plane nodes can hold it") && said.contains(ZONE),
         "{said}"
     );
+    let make_super_admin = "kubeadm init phase kubeconfig super-admin";
+    assert!(said.contains(make_super_admin), "{said}");
+    cluster.0.sh(
+        "node1",
+        &format!(
+            "{make_super_admin} && kubectl --kubeconfig /etc/kubernetes/super-admin.conf get nodes"
+        ),
+    );
+
     cluster.0.start_newer_machine("node4");
     let lab = &cluster.0;
     jobs::replace_node(lab, "node4");
+    jobs::upgrade_to_next_minor(lab).says(0, &[&format!("{NEW} runs on 4 nodes")]);
+    // It comes last, because its updates take the place of the node's package sources.
     jobs::patch_node(lab, "node4");
-    assert_healthy(&cluster, "two replacements and a patch");
+    assert_healthy(&cluster, "two replacements, an upgrade and a patch");
 
     let metadata = cluster.kubectl(&[
         "get",

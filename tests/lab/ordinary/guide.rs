@@ -63,15 +63,6 @@ fn a_minor_upgrade_needs_only_the_minor_version() {
     cluster.kubectl(&["-n=kube-system", "rollout", "status", "deployment/coredns"]);
     jobs::schedule_verified_backup(lab);
 
-    // pkgs.k8s.io has TLS and needs no variable. The lab's mirror has none.
-    lab.kopsrun(&["upgrade", "--to", "1.34", "--plan"])
-        .says(5, &["`kube_package_repository`"]);
-    let variables = lab.run(&["empty-vars", OLD]);
-    let mirror = variables
-        .lines()
-        .find(|line| line.contains("kube_package_repository"));
-    lab.write("group_vars/all.yml", mirror.expect("a mirror").trim());
-
     lab.kopsrun(&["upgrade", "--to", "1.34", "--yes"])
         .says(5, &["default/cache", "--delete-emptydir-data"]);
     lab.kopsrun(&[
@@ -82,8 +73,7 @@ fn a_minor_upgrade_needs_only_the_minor_version() {
         "--delete-emptydir-data",
     ])
     .says(5, &["no package source has Kubernetes v1.34.99", NEW]);
-    lab.run_on_terminal(&["upgrade", "--to", "1.34"])
-        .says(0, &[&format!("{NEW} runs on 2 nodes")]);
+    jobs::upgrade_to_next_minor(lab).says(0, &[&format!("{NEW} runs on 2 nodes")]);
 
     assert_eq!(cluster.kubelets(), [NEW, NEW].join(" "));
     assert_eq!(
@@ -134,6 +124,16 @@ fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
         "node1",
         "! grep -q controllers=boot /etc/kubernetes/manifests/kube-controller-manager.yaml",
     );
+
+    // Without a trial start, the node has the setting for a while, and falls back.
+    lab.kopsrun(&["apply", "--yes", "--without-backup", "--without-trial"])
+        .says(
+            2,
+            &[
+                "a test Deployment got no pod",
+                "node1 has its old settings back",
+            ],
+        );
 
     lab.write("group_vars/all.yml", "kubelet_max_pods: 50\n");
     lab.kopsrun(&["apply", "--plan"])

@@ -10,6 +10,34 @@ const HOSTS: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
 const PRIVATE: &str = "10.99.0.";
 const PUBLIC: &str = "198.18.0.";
 
+/// In the form of kubespray's sample, which has no group `k8s_cluster`.
+const INVENTORY: &str = "\
+[kube_control_plane]
+node1 ansible_host=198.18.0.11
+node2 ansible_host=198.18.0.12
+node3 ansible_host=198.18.0.13
+
+[etcd:children]
+kube_control_plane
+
+[kube_node]
+node4 ansible_host=198.18.0.14
+node5 ansible_host=198.18.0.15
+";
+/// As in the sample, some values are templates, and some of those need kubespray's own defaults or would write a file.
+const CLUSTER_SETTINGS: &str = r#"
+kube_config_dir: /etc/kubernetes
+kube_cert_dir: "{{ kube_config_dir }}/ssl"
+kube_script_dir: "{{ bin_dir }}/kubernetes-scripts"
+kube_service_addresses: 10.233.0.0/18
+kube_apiserver_ip: "{{ kube_service_subnets.split(',') | first | ansible.utils.ipaddr('1') | ansible.utils.ipaddr('address') }}"
+kube_apiserver_port: 6443
+cluster_name: cluster.local
+dns_domain: "{{ cluster_name }}"
+container_manager: containerd
+kubeadm_certificate_key: "{{ lookup('password', inventory_dir + '/credentials/key.creds length=64 chars=hexdigits') }}"
+"#;
+
 fn add_public_address(lab: &TestLab, host: &str) {
     let private = lab.run(&["ip", host]);
     let public = private.trim().replace(PRIVATE, PUBLIC);
@@ -21,7 +49,7 @@ fn add_public_address(lab: &TestLab, host: &str) {
 }
 
 fn start_cloud_cluster(name: &str) -> KubeCluster {
-    let cluster = start_cluster(name, "kubespray", &HOSTS);
+    let mut cluster = start_cluster(name, "kubespray", &HOSTS);
     let lab = &cluster.0;
     lab.run(&[
         "in",
@@ -36,12 +64,24 @@ fn start_cloud_cluster(name: &str) -> KubeCluster {
         add_public_address(lab, host);
     }
 
-    let tidy = fs::read_to_string(lab.inventory()).expect("an inventory");
-    let is_tidy = |line: &&str| line.contains(" ip: ") || line.contains("etcd_member_name");
-    let lines: Vec<&str> = tidy.lines().filter(|line| !is_tidy(line)).collect();
-    fs::write(lab.inventory(), lines.join("\n").replace(PRIVATE, PUBLIC)).expect("written");
     let keys = fs::read_to_string(lab.known_hosts()).expect("keys");
     fs::write(lab.known_hosts(), keys.replace(PRIVATE, PUBLIC)).expect("written");
+
+    // The login is the lab's: the variables between `vars:` and `hosts:` of its inventory.
+    let tidy = fs::read_to_string(lab.inventory()).expect("an inventory");
+    let login = tidy
+        .lines()
+        .skip_while(|line| line.trim() != "vars:")
+        .skip(1);
+    let login: Vec<&str> = login.map_while(|line| line.strip_prefix("    ")).collect();
+    lab.write("mycluster/group_vars/all/all.yml", &login.join("\n"));
+    lab.write(
+        "mycluster/group_vars/k8s_cluster/k8s-cluster.yml",
+        CLUSTER_SETTINGS,
+    );
+    lab.write("mycluster/inventory.ini", INVENTORY);
+    fs::remove_file(lab.inventory()).expect("the lab's inventory");
+    cluster.0.inventory_name = "mycluster/inventory.ini";
     cluster
 }
 
@@ -108,4 +148,19 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     }
     jobs::patch_node(&cluster.0, "node5");
     assert_healthy(&cluster, "two replacements and a patch");
+
+    // Only kubespray can upgrade its cluster, and no test has the real one. So this job is followed until the version is chosen.
+    let lab = &cluster.0;
+    lab.kopsrun(&["upgrade", "--to", "1.35", "--plan"])
+        .says(5, &["set `kubespray_dir`"]);
+    let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/kubespray-checkout");
+    lab.write(
+        "mycluster/group_vars/k8s_cluster/kopsrun.yml",
+        &format!("kubespray_dir: {checkout}"),
+    );
+    lab.kopsrun(&["upgrade", "--to", "1.34.9", "--plan"])
+        .says(5, &["no checksums of Kubernetes v1.34.9", "v1.34.5"]);
+    lab.kopsrun(&["upgrade", "--to", "1.34", "--plan"])
+        .says(0, &["v1.34.5"]);
+    assert!(!lab.home().join("mycluster/credentials").exists());
 }

@@ -1,5 +1,6 @@
 //! `kopsrun remove-node` and `kopsrun node drain`.
 
+use crate::engine::StepFailure;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, RunContext, StepsEnd};
 use crate::facts::node;

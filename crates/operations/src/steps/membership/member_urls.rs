@@ -9,7 +9,6 @@ use crate::facts::etcd::host_members::is_named_after;
 use crate::facts::urls::{is_local, url_host};
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
-use std::net::IpAddr;
 
 /// One for each kind of address that a host may have, if it is an IP address.
 pub(super) type InventoryAddresses = Vec<Option<String>>;
