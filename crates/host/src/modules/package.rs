@@ -30,7 +30,8 @@ impl Module for PackageArgs {
                 "name",
                 ArgKind::List,
                 "Package names, as the package manager knows them.",
-            ),
+            )
+            .aliases(&["pkg"]),
             ArgSpec::new(
                 "state",
                 ArgKind::Str,
@@ -161,7 +162,7 @@ mod tests {
         assert!(outcome.failed, "{outcome:?}");
         let said = outcome.data["msg"].as_str().expect("text");
         assert!(said.starts_with("apt has no argument enablerepo"), "{said}");
-        let outcome = run("package", json!({"name": "dpkg"}));
+        let outcome = run("package", json!({"pkg": "dpkg"}));
         assert!(!outcome.failed && !outcome.changed, "{outcome:?}");
     }
 }
