@@ -7,6 +7,7 @@ mod bcrypt;
 mod certificates;
 mod dicts;
 mod encoding;
+mod fact_diff;
 mod general;
 mod ip_address;
 mod jmespath;
@@ -69,11 +70,12 @@ const fn filter(
     FilterEntry { name, run, example }
 }
 
-const TABLES: [&[FilterEntry]; 27] = [
+const TABLES: [&[FilterEntry]; 28] = [
     ansible::FILTERS,
     certificates::FILTERS,
     dicts::FILTERS,
     encoding::FILTERS,
+    fact_diff::FILTERS,
     general::FILTERS,
     nested_values::FILTERS,
     jmespath::FILTERS,
@@ -143,10 +145,6 @@ pub const REFUSED: &[(&str, &str)] = &[
     (
         "param_list_compare",
         "Use `union`, `difference` and `intersect`.",
-    ),
-    (
-        "fact_diff",
-        "Compare the two values with `==`, or let the module `template` show the difference.",
     ),
     ("validate", "Use `validate_argument_spec` and `assert`."),
     ("gpg_fingerprint", "Use `gpg --show-keys` in a task."),
