@@ -119,7 +119,7 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
 
 /// The tags of all tasks that the request would run.
 pub(crate) fn list_tags(request: &PlaybookRequest) -> Result<BTreeSet<String>, StepFailure> {
-    let listings = kopsrun_runner::list(request).map_err(|error| faults(&error))?;
+    let listings = kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
     let plays = listings.into_iter().flat_map(|listing| listing.plays);
     let tasks = plays.flat_map(|play| play.tasks);
     Ok(tasks.flat_map(|task| task.tags).collect())
@@ -153,11 +153,11 @@ pub(crate) fn check_edited(
         let place = error.place().map(|place| format!("{place}: "));
         StepFailure {
             message: format!("{}{error}", place.unwrap_or_default()),
-            ..faults(&error)
+            ..describe_faults(&error)
         }
     })?;
     let tags = list_tags(request)?;
-    for listing in kopsrun_runner::list(request).map_err(|error| faults(&error))? {
+    for listing in kopsrun_runner::list(request).map_err(|error| describe_faults(&error))? {
         let file = listing
             .playbook
             .file_name()
@@ -241,7 +241,7 @@ pub(crate) async fn play(
     let sink: Arc<dyn EventSink> = Arc::clone(&watch) as Arc<dyn EventSink>;
     let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
         .await
-        .map_err(|error| faults(&error))?;
+        .map_err(|error| describe_faults(&error))?;
     if unreached == UnreachedDelegate::Fails
         && let Some(why) = watch.unreached_delegate.get()
     {
@@ -255,11 +255,11 @@ pub(crate) async fn play(
 
 /// Find what is wrong with a playbook, without a connection.
 pub(crate) fn check(request: &PlaybookRequest) -> Result<(), StepFailure> {
-    kopsrun_runner::list(request).map_err(|error| faults(&error))?;
+    kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
     Ok(())
 }
 
-fn faults(error: &PlayError) -> StepFailure {
+pub(crate) fn describe_faults(error: &PlayError) -> StepFailure {
     let mut failure = StepFailure::new(error.to_string());
     for fault in error.faults() {
         if let Some(place) = &fault.place {

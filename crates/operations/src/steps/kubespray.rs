@@ -8,6 +8,7 @@ use indexmap::IndexMap;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::semantics::release_for_kubespray;
 use kopsrun_language::value::Value;
+use kopsrun_runner::PlaybookRequest;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,18 +66,11 @@ impl KubesprayCheckout {
         vars: IndexMap<String, Value>,
         cx: &RunContext,
     ) -> Result<(), StepFailure> {
-        let Some(file) = find_file(&self.0, names) else {
+        let Some(request) = self.prepare_request(&cx.site, names, hosts, vars) else {
             return Ok(());
         };
-        let selection = hosts.unwrap_or("all");
-        let mut request = tagged_playbook::request(&cx.site, file, selection, vars);
-        request.limit = hosts.map(str::to_owned);
-        // What its ansible.cfg says.
-        request.roles_path.insert(0, self.0.join("roles"));
-        request.library.insert(0, self.0.join("library"));
-        request.escalate.enabled = true;
-        request.older_release = release_for_kubespray(&self.0);
         let unreached = tagged_playbook::UnreachedDelegate::AsThePlaySays;
+        let selection = hosts.unwrap_or("all");
         tagged_playbook::play(
             &cx.site,
             &cx.run,
@@ -86,6 +80,42 @@ impl KubesprayCheckout {
             unreached,
         )
         .await
+    }
+
+    /// Finds what a run of the playbook would refuse before its first task, such as a missing module. No host is asked.
+    pub(crate) fn check(&self, site: &ClusterSite, names: &[&str]) -> Result<(), StepFailure> {
+        let Some(request) = self.prepare_request(site, names, None, IndexMap::new()) else {
+            return Ok(());
+        };
+        kopsrun_runner::check(&request).map_err(|error| {
+            let mut failure = tagged_playbook::describe_faults(&error);
+            failure.message = format!(
+                "the kubespray in {} can't run: {}",
+                self.0.display(),
+                failure.message
+            );
+            failure.hint(
+                "if it needs Ansible's plugins, install its requirements.txt on the controller",
+            )
+        })
+    }
+
+    fn prepare_request(
+        &self,
+        site: &ClusterSite,
+        names: &[&str],
+        hosts: Option<&str>,
+        vars: IndexMap<String, Value>,
+    ) -> Option<PlaybookRequest> {
+        let file = find_file(&self.0, names)?;
+        let mut request = tagged_playbook::request(site, file, hosts.unwrap_or("all"), vars);
+        request.limit = hosts.map(str::to_owned);
+        // What its ansible.cfg says.
+        request.roles_path.insert(0, self.0.join("roles"));
+        request.library.insert(0, self.0.join("library"));
+        request.escalate.enabled = true;
+        request.older_release = release_for_kubespray(&self.0);
+        Some(request)
     }
 }
 
@@ -119,6 +149,25 @@ fn find_file(dir: &Path, names: &[&str]) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_playbook_that_cannot_run_is_found_without_a_host() {
+        let cluster = crate::test_cluster::TestCluster::new();
+        let dir = tempfile::tempdir().expect("a directory");
+        let checkout = KubesprayCheckout(dir.path().to_owned());
+        let check = |task: &str| {
+            std::fs::write(
+                dir.path().join("scale.yml"),
+                format!("- hosts: all\n  tasks: [{task}]"),
+            )
+            .expect("written");
+            checkout.check(&cluster.cx.site, WORKERS)
+        };
+
+        assert_eq!(check("package: {pkg: git}"), Ok(()));
+        let refusal = check("no.such.module: {}").expect_err("a refusal");
+        assert!(refusal.to_line().contains("no.such.module"), "{refusal:?}");
+    }
 
     #[test]
     fn old_and_new_checkouts_list_their_versions() {

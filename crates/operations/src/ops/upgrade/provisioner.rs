@@ -138,8 +138,8 @@ impl NodeProvisioner {
         host: &str,
         software: SoftwareTarget<'_>,
     ) -> Result<(), StepFailure> {
-        if let Self::Kubespray(_) = self {
-            return Ok(());
+        if let Self::Kubespray(checkout) = self {
+            return checkout.check(&software.cx.site, kubespray::UPGRADE);
         }
         [UpgradePart::Stage, UpgradePart::Swap, UpgradePart::Back]
             .into_iter()

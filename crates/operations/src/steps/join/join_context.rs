@@ -11,6 +11,7 @@ use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::{is_local, url_host};
 use crate::facts::{node, proxy};
 use crate::steps::inspect_machine::NewMachineInspection;
+use crate::steps::kubespray;
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::maintenance_cordon;
 use crate::steps::provisioner::NodeProvisioner;
@@ -82,10 +83,18 @@ impl JoinContext {
         matches!(self.provisioner, NodeProvisioner::Kubespray(_))
     }
 
+    pub(super) fn choose_kubespray_playbook(&self) -> &'static [&'static str] {
+        if self.plane {
+            kubespray::PLANES
+        } else {
+            kubespray::WORKERS
+        }
+    }
+
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
-        if self.is_kubesprays() {
-            return Ok(());
+        if let NodeProvisioner::Kubespray(checkout) = &self.provisioner {
+            return checkout.check(&self.cx.site, self.choose_kubespray_playbook());
         }
         let last = match self.provisioner {
             NodeProvisioner::Kubeadm => "join",

@@ -124,11 +124,7 @@ impl JoinContext {
                 let cx = &self
                     .cx
                     .with_site(kubespray::with_host_last(&self.cx.site, &new_node.host)?);
-                let playbook = if self.plane {
-                    kubespray::PLANES
-                } else {
-                    kubespray::WORKERS
-                };
+                let playbook = self.choose_kubespray_playbook();
                 // It would make all etcd certificates again, with a script that only a run without --limit installs.
                 let all = || vars([("force_etcd_cert_refresh", json!(false))]);
                 kubespray.run(kubespray::FACTS, None, all(), cx).await?;
