@@ -140,6 +140,20 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     let status = cluster.0.succeed(&["status"]).text();
     assert!(!status.contains("external load balancer"), "{status}");
 
+    // A dead host with another name than its Node has nothing by which that could be found.
+    let aliased = INVENTORY.replace(
+        "node5 ansible_host=198.18.0.15",
+        "worker5 ansible_host=198.18.0.99",
+    );
+    cluster.0.write("mycluster/inventory.ini", &aliased);
+    for command in ["remove-node", "replace-node"] {
+        cluster
+            .0
+            .kopsrun(&[command, "worker5", "--fenced", "--yes"])
+            .says(5, &["unknown which node worker5 is", "node5 (10.99.0.15)"]);
+    }
+    cluster.0.write("mycluster/inventory.ini", INVENTORY);
+
     jobs::schedule_verified_backup(&cluster.0);
     for host in ["node1", "node4"] {
         cluster.0.start_newer_machine(host);

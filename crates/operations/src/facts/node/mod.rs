@@ -146,6 +146,61 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
     })
 }
 
+/// For a host for which [`find`] has found no node, and whose machine can't say which one it was.
+///
+/// # Errors
+/// The host may be a node that no host of the inventory is. Its name is then another one, and its address in the cluster is unknown.
+pub(crate) fn require_absent(
+    site: &ClusterSite,
+    nodes: &[Node],
+    host: &str,
+) -> Result<(), StepFailure> {
+    let hosts = crate::engine::groups::planes_and_workers(site);
+    if !hosts.iter().any(|one| one == host) || site.declared_addresses(host)?.has_cluster_address()
+    {
+        return Ok(());
+    }
+    // Where SSH goes to the nodes' own addresses, that of this host would have found its node.
+    let of_nodes: BTreeSet<&str> = nodes.iter().flat_map(addresses).collect();
+    if hosts
+        .iter()
+        .any(|one| of_nodes.contains(site.addresses(one).for_ssh()))
+    {
+        return Ok(());
+    }
+
+    let listed: BTreeSet<&str> = hosts
+        .iter()
+        .filter_map(|one| find(site, nodes, one))
+        .map(name)
+        .collect();
+    let mut unlisted: Vec<&Node> = nodes
+        .iter()
+        .filter(|node| !listed.contains(name(node)))
+        .collect();
+    if unlisted.is_empty() {
+        return Ok(());
+    }
+    unlisted.sort_by_key(|node| kube::is_ready(node));
+    let described = unlisted.iter().map(|node| {
+        format!(
+            "{} ({})",
+            name(node),
+            internal_addresses(node).next().unwrap_or("no address")
+        )
+    });
+    Err(StepFailure::new(format!(
+        "it is unknown which node {host} is: none has its name or its address"
+    ))
+    .hint(format!(
+        "these nodes belong to no host of the inventory: {}",
+        list_some(described)
+    ))
+    .hint(format!(
+        "set `ip` for {host} in the inventory, to its address in the cluster"
+    )))
+}
+
 /// From hosts to the names of their nodes, for a change that every node needs.
 ///
 /// # Errors

@@ -30,6 +30,10 @@ impl ReplaceOptions {
         let before =
             join::state_before_replacement(cx, kube, (old, new), node::find(&cx.site, &all, old))
                 .await?;
+        // Else the new node would join, and the old one would stay with its pods.
+        if before.uid.is_empty() {
+            node::require_absent(&cx.site, &all, old)?;
+        }
         let is_plane = is_plane_host(&cx.site, old);
         let mut former = BTreeSet::new();
         if is_plane && old == new {

@@ -310,6 +310,9 @@ async fn collect_facts(
         }
         _ => options.machine_is_new,
     };
+    if found.is_none() && !options.replaced {
+        node::require_absent(site, nodes, &options.node)?;
+    }
     let former_address = match found {
         Some(found) if other_machine => find_former_address(site, found, remote.as_ref()).await,
         _ => None,
