@@ -35,6 +35,8 @@ pub(crate) enum FieldWriter {
     Person,
     /// From its flag `--node-labels`, or for a storage driver.
     Kubelet,
+    /// The API server keeps ten managers for an object, and merges the oldest into one. People and controllers may be among them.
+    Merged,
     Controller,
     /// The field is older than the managed fields, or the Node was read without them.
     Unknown,
@@ -55,6 +57,7 @@ pub(crate) fn find_writer(node: &Node, section: &str, key: &str) -> FieldWriter 
 fn classify_manager(manager: &str) -> FieldWriter {
     match manager {
         "kubelet" => FieldWriter::Kubelet,
+        "ancient-changes" => FieldWriter::Merged,
         "before-first-apply" | "unknown" => FieldWriter::Unknown,
         _ if TOOLS_OF_PEOPLE.iter().any(|tool| manager.starts_with(tool)) => FieldWriter::Person,
         _ => FieldWriter::Controller,

@@ -27,6 +27,9 @@ pub(super) struct InheritedMarks {
     /// The keys of the labels that don't follow.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<String>,
+    /// The keys of annotations that don't follow although a person may have set them: a network add-on's would break the new node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    of_unknown_writer: Vec<String>,
     /// Who has cordoned the old node, unless a run has. The cordon doesn't follow: it is usually there because that machine was sick.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cordoned_by: Option<String>,
@@ -37,7 +40,9 @@ impl InheritedMarks {
     pub(super) fn from_node(node: &Node, topology_keys: &[&str]) -> Self {
         let follows = |key: &str| match find_writer(node, "labels", key) {
             FieldWriter::Controller => false,
-            FieldWriter::Kubelet => !describes_machine(key) && !topology_keys.contains(&key),
+            FieldWriter::Kubelet | FieldWriter::Merged => {
+                !describes_machine(key) && !topology_keys.contains(&key)
+            }
             FieldWriter::Person | FieldWriter::Unknown => true,
         };
         let mut marks = NodeMarks::from_node(node);
@@ -55,10 +60,15 @@ impl InheritedMarks {
         }
 
         let mut annotations = node.metadata.annotations.clone().unwrap_or_default();
+        annotations.retain(|key, _| {
+            key != node::HEALING_STATE
+                && !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix))
+        });
+        let is_merged =
+            |key: &&String| find_writer(node, "annotations", key) == FieldWriter::Merged;
+        let of_unknown_writer = annotations.keys().filter(is_merged).cloned().collect();
         annotations.retain(|key, value| {
             find_writer(node, "annotations", key) == FieldWriter::Person
-                && key != node::HEALING_STATE
-                && !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix))
                 && !node::internal_addresses(node)
                     .any(|address| value.split('/').next() == Some(address))
         });
@@ -67,6 +77,7 @@ impl InheritedMarks {
             marks,
             annotations,
             left_out,
+            of_unknown_writer,
             cordoned_by: cordon.map(|cordon| cordon.by),
         }
     }
@@ -101,6 +112,12 @@ impl InheritedMarks {
             notes.push(format!(
                 "labels that a controller or the kubelet has set, and that are not copied: {} (to keep one, add it to `node_labels`)",
                 list_some(&self.left_out)
+            ));
+        }
+        if !self.of_unknown_writer.is_empty() {
+            notes.push(format!(
+                "annotations whose writer Kubernetes has forgotten, and that are not copied: {}",
+                list_some(&self.of_unknown_writer)
             ));
         }
         if let Some(by) = &self.cordoned_by {
@@ -181,6 +198,22 @@ mod tests {
                 .keys()
                 .eq(["projectcalico.org/ASNumber"])
         );
+    }
+
+    #[test]
+    fn the_oldest_labels_follow_when_their_writers_were_merged() {
+        let node = json!({ "metadata": {
+            "labels": { "team": "a", "topology.kubernetes.io/zone": "zone-a" },
+            "annotations": { "rack": "7" },
+            "managedFields": [
+                written_by("ancient-changes", "labels", &["team", "topology.kubernetes.io/zone"]),
+                written_by("ancient-changes", "annotations", &["rack"]),
+            ],
+        }});
+        let inherited =
+            InheritedMarks::from_node(&serde_json::from_value(node).expect("a node"), &[]);
+        assert!(inherited.marks.labels.keys().eq(["team"]));
+        assert_eq!(inherited.of_unknown_writer, ["rack"]);
     }
 
     #[test]
