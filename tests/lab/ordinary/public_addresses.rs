@@ -140,6 +140,20 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     let status = cluster.0.succeed(&["status"]).text();
     assert!(!status.contains("external load balancer"), "{status}");
 
+    // Workers with other names than their Nodes are known by their machines. A control-plane node would be the wrong template.
+    let aliased = INVENTORY
+        .replace("node4 ", "worker4 ")
+        .replace("node5 ", "worker5 ");
+    cluster.0.write("mycluster/inventory.ini", &aliased);
+    cluster
+        .0
+        .kopsrun(&["remove-node", "worker4", "--plan"])
+        .says(0, &["Delete the node node4"]);
+    cluster
+        .0
+        .kopsrun(&["replace-node", "worker4", "--in-place", "--plan"])
+        .says(0, &["template node worker5"]);
+
     // A dead host with another name than its Node has nothing by which that could be found.
     let aliased = INVENTORY.replace(
         "node5 ansible_host=198.18.0.15",

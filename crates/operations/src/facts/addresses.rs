@@ -3,7 +3,9 @@
 //! In a cloud, `ansible_host` is often a public address or a DNS name, and the cluster uses a private network. The hosts that run etcd or
 //! the control plane say which network that is. Other hosts can only choose among its addresses.
 
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::fan_out::join_hosts;
 use crate::engine::groups;
 use crate::engine::host_addresses::ObservedAddress;
 use crate::facts::host::list_interfaces;
@@ -14,14 +16,16 @@ use ipnet::IpNet;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::{self, host_of};
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::kube::{KubeClient, Node, is_on};
 use kopsrun_cluster::machine::ComponentKind;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// For the Nodes of hosts that can't speak for themselves. Kubernetes may be down, and its repair must not wait for it.
 const NODE_LIMIT: Duration = Duration::from_secs(10);
+const DNS_LIMIT: Duration = Duration::from_secs(5);
 
 /// What is known about the addresses of one host.
 #[derive(Debug, Default)]
@@ -81,6 +85,84 @@ pub(crate) async fn observe(site: &ClusterSite, new_host: Option<&str>) {
         };
         site.record_address(&own.host, observed);
     }
+}
+
+/// Lists the Nodes. If a worker has neither the name of its Node nor an `ip`, it also reads the worker's address into the site, so that
+/// [`node::find`] finds that Node. Otherwise no host is asked.
+///
+/// # Errors
+/// The Nodes can't be listed.
+pub(crate) async fn list_nodes(
+    site: &ClusterSite,
+    kube: &KubeClient,
+) -> Result<Vec<Node>, StepFailure> {
+    let nodes = kube.nodes().await?;
+    let names: BTreeSet<&str> = nodes.iter().map(node::name).collect();
+    let mut workers = groups::plain_workers(site);
+    workers.retain(|host| {
+        !names.contains(host.to_ascii_lowercase().as_str())
+            && lacks_address(site, host)
+            && node::find(site, &nodes, host).is_none()
+    });
+    if workers.is_empty() {
+        return Ok(nodes);
+    }
+    let mut unlisted = node::list_unlisted(site, &nodes);
+    unlisted.retain(|one| !node::is_plane(one));
+    if unlisted.is_empty() {
+        return Ok(nodes);
+    }
+
+    let reads = workers
+        .iter()
+        .map(|host| Box::pin(find_worker_address(site, host, &unlisted)));
+    let found = join_hosts(reads.collect()).await;
+    for (host, address) in workers.iter().zip(&found) {
+        // A worker writes its Node's addresses itself, so one that another host or Node has too is not believed.
+        let claims = found.iter().filter(|other| *other == address).count();
+        let has_it = |one: &&Node| node::addresses(one).any(|own| own.parse().ok() == *address);
+        if address.is_some() && claims == 1 && nodes.iter().filter(has_it).count() == 1 {
+            site.record_address(
+                host,
+                ObservedAddress {
+                    current: *address,
+                    of_node: *address,
+                },
+            );
+        }
+    }
+    Ok(nodes)
+}
+
+/// The address of the one of these Nodes that the worker is: its DNS name leads there, or its machine has that address and machine ID.
+async fn find_worker_address(site: &ClusterSite, host: &str, nodes: &[&Node]) -> Option<IpAddr> {
+    let name = site.addresses(host).for_ssh().to_owned();
+    let resolved = tokio::time::timeout(DNS_LIMIT, tokio::net::lookup_host((name, 0))).await;
+    let resolved: Vec<IpAddr> = resolved
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|socket| socket.ip())
+        .collect();
+    let by_name = nodes
+        .iter()
+        .filter_map(|one| node_address(one))
+        .find(|address| resolved.contains(address));
+    if by_name.is_some() {
+        return by_name;
+    }
+
+    let remote = site.host_unless_silent(host).await.ok()?;
+    let (id, interfaces) = tokio::try_join!(
+        node::read_kubelet_machine_id(&remote),
+        list_interfaces(&remote)
+    )
+    .ok()?;
+    let id = id?;
+    let of_machine = nodes.iter().filter(|one| is_on(one, &id));
+    of_machine
+        .filter_map(|one| node_address(one))
+        .find(|address| interfaces.iter().any(|own| own.addr() == *address))
 }
 
 /// Notes the address of a server's Node, by which its etcd member is found when the host is dead. For callers that have the Nodes anyway.

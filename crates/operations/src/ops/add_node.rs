@@ -5,6 +5,7 @@ use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::addresses;
 use crate::facts::node;
 use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions};
 use crate::steps::join::state_before_replacement;
@@ -95,7 +96,12 @@ impl Operation for AddOptions {
                 cx.supersede_intents(host).await;
             }
             let nodes = self
-                .observe_nodes(cx, &kube, &kube.nodes().await?, false)
+                .observe_nodes(
+                    cx,
+                    &kube,
+                    &addresses::list_nodes(&cx.site, &kube).await?,
+                    false,
+                )
                 .await?;
             return Ok(AddFindings {
                 nodes: Some(nodes),
@@ -175,7 +181,7 @@ impl AddOptions {
         host: &str,
         is_unconfirmed: bool,
     ) -> Result<NewNodes, StepFailure> {
-        let nodes = kube.nodes().await?;
+        let nodes = addresses::list_nodes(&cx.site, kube).await?;
         let now = node::find(&cx.site, &nodes, host);
         let before = state_before_replacement(cx, kube, (host, host), now).await?;
         let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {

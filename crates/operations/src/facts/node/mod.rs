@@ -146,6 +146,20 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
     })
 }
 
+/// The nodes that [`find`] finds for no host of the inventory.
+pub(crate) fn list_unlisted<'a>(site: &ClusterSite, nodes: &'a [Node]) -> Vec<&'a Node> {
+    let hosts = crate::engine::groups::planes_and_workers(site);
+    let listed: BTreeSet<&str> = hosts
+        .iter()
+        .filter_map(|host| find(site, nodes, host))
+        .map(name)
+        .collect();
+    nodes
+        .iter()
+        .filter(|node| !listed.contains(name(node)))
+        .collect()
+}
+
 /// For a host for which [`find`] has found no node, and whose machine can't say which one it was.
 ///
 /// # Errors
@@ -169,15 +183,7 @@ pub(crate) fn require_absent(
         return Ok(());
     }
 
-    let listed: BTreeSet<&str> = hosts
-        .iter()
-        .filter_map(|one| find(site, nodes, one))
-        .map(name)
-        .collect();
-    let mut unlisted: Vec<&Node> = nodes
-        .iter()
-        .filter(|node| !listed.contains(name(node)))
-        .collect();
+    let mut unlisted = list_unlisted(site, nodes);
     if unlisted.is_empty() {
         return Ok(());
     }

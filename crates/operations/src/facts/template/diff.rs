@@ -7,6 +7,7 @@ use super::template_node::TemplateNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::facts::addresses;
 use crate::facts::node;
 use futures::{StreamExt, stream};
 use kopsrun_cluster::kube::{Node, is_ready};
@@ -21,7 +22,7 @@ pub async fn diff_nodes(
     site: &ClusterSite,
     hosts: [&str; 2],
 ) -> Result<Vec<NodeDifference>, StepFailure> {
-    let all = node::open(site).await?.nodes().await?;
+    let all = addresses::list_nodes(site, &node::open(site).await?).await?;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let is_plane = hosts
         .iter()

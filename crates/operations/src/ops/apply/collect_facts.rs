@@ -9,6 +9,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::run_identity::RunIdentity;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::addresses;
 use crate::facts::cluster_identity;
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
@@ -125,7 +126,7 @@ impl<'a> LiveCluster<'a> {
                 declared.push(host);
             }
         }
-        let nodes = kube.nodes().await?;
+        let nodes = addresses::list_nodes(site, kube).await?;
         let declared_nodes: BTreeSet<String> = declared
             .iter()
             .filter_map(|host| Some(node::name(node::find(site, &nodes, host)?).to_owned()))

@@ -10,6 +10,7 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::addresses;
 use crate::facts::api_route::declared_endpoint::{ServerAddress, compare_endpoint, parse_endpoint};
 use crate::facts::api_route::{cluster_endpoint, names_of};
 use crate::facts::machine::read_machine;
@@ -107,7 +108,7 @@ impl Operation for EndpointOptions {
                 .and_then(host_and_port),
         );
         drift.former.remove(&new);
-        let nodes = node::map_all_hosts(site, &kube.nodes().await?)?;
+        let nodes = node::map_all_hosts(site, &addresses::list_nodes(site, &kube).await?)?;
         let (mut planes, mut served) = (BTreeMap::new(), Vec::new());
         for host in nodes.keys().filter(|host| spec.is_plane(host)) {
             let remote = site.host(host).await.map_err(StepFailure::from)?;

@@ -12,6 +12,7 @@ mod whole_plan_tests;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::addresses;
 use crate::facts::certs::rotation;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::documents::DocumentKind;
@@ -289,7 +290,7 @@ impl Operation for ConfigureOptions {
         let kube = node::open(site).await?;
         lock_cluster(cx).await?;
         rotation::refuse_under_way(site).await?;
-        let nodes = kube.nodes().await?;
+        let nodes = addresses::list_nodes(site, &kube).await?;
         hosts.retain(|host| node::find(site, &nodes, host).is_some());
         let mut drift = SettingsDrift::read(
             site,

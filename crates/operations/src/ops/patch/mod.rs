@@ -12,6 +12,7 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::engine::groups;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::addresses;
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::package_manager;
@@ -98,7 +99,7 @@ impl Operation for PatchOptions {
         let advisory = self.advisory.as_deref().map(advisory::read).transpose()?;
         let kube = node::open(&cx.site).await?;
         lock_cluster(cx).await?;
-        let nodes = kube.nodes().await?;
+        let nodes = addresses::list_nodes(&cx.site, &kube).await?;
         // This takes seconds, and the search for updates minutes.
         let selected = self
             .rolling

@@ -3,6 +3,7 @@
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
 use crate::engine::groups;
 use crate::engine::{StepFailure, WaitControl};
+use crate::facts::addresses;
 use crate::facts::etcd::separate_planes;
 use crate::facts::{control_plane, kubelet, node};
 use futures::future::join_all;
@@ -26,7 +27,7 @@ impl DisasterFacts<'_> {
         let Some(kube) = node::open_if_there(self.site).await? else {
             return Ok(());
         };
-        let nodes = kube.nodes().await?;
+        let nodes = addresses::list_nodes(self.site, &kube).await?;
         let mut hosts = groups::planes_and_workers(self.site);
         hosts.retain(|host| !self.fenced.contains(host));
         // Its node may be deleted already.

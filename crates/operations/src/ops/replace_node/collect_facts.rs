@@ -4,6 +4,7 @@ use super::{COMMAND, NewMachine, NodeReplacement, ReplaceOptions, is_plane_host}
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::addresses;
 use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::node::{self, own_machine};
 use crate::steps::join::ReplacedNode;
@@ -26,7 +27,7 @@ impl ReplaceOptions {
         machine: NewMachine,
     ) -> Result<NodeReplacement, StepFailure> {
         let (old, new) = self.hosts();
-        let all = kube.nodes().await?;
+        let all = addresses::list_nodes(&cx.site, kube).await?;
         let before =
             join::state_before_replacement(cx, kube, (old, new), node::find(&cx.site, &all, old))
                 .await?;

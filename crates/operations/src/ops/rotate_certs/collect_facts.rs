@@ -7,6 +7,7 @@ use super::{RotateCertsOptions, RotationGoal, find_keys};
 use crate::engine::fan_out::{join_hosts, try_join_hosts};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::addresses;
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::rotation::{
     FINISH_HINT, KeyPurpose, RotatedKey, RotationRecord, UNDER_WAY,
@@ -206,7 +207,7 @@ pub(super) async fn read_context(
     let read = async || {
         status::open(site).await?.0.members().await?;
         Ok::<_, StepFailure>(if has_kubernetes {
-            node::open(site).await?.nodes().await?
+            addresses::list_nodes(site, &node::open(site).await?).await?
         } else {
             Vec::new()
         })

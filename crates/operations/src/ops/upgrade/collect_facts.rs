@@ -7,6 +7,7 @@ use super::removed_apis;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::facts::addresses;
 use crate::facts::concurrent_maintenance;
 use crate::facts::etcd::host_members::find_member_host;
 use crate::facts::etcd::status;
@@ -27,7 +28,7 @@ pub(super) async fn facts(
     kube: &KubeClient,
     options: &UpgradeOptions,
 ) -> Result<UpgradeFacts, StepFailure> {
-    let all = kube.nodes().await?;
+    let all = addresses::list_nodes(site, kube).await?;
     let (etcd, leader) = etcd(site).await;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let hosts = site.inventory.hosts();

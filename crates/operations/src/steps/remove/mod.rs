@@ -20,6 +20,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::addresses;
 use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::api_route::former_address;
 use crate::facts::etcd::etcd_service::read_instances;
@@ -142,7 +143,7 @@ pub(crate) async fn read_nodes(
         nodes.push(own);
         return Ok(nodes);
     }
-    Ok(kube.nodes().await?)
+    addresses::list_nodes(site, kube).await
 }
 
 /// Reads the node's pods and its machine, and refuses where it may not leave.
