@@ -84,6 +84,35 @@ fn a_scheduled_job_keeps_the_options_for_the_login() {
 }
 
 #[test]
+fn a_cronjob_has_a_command_that_exists_and_the_files_that_it_reads() {
+    let case = sample("");
+    let add = [&ADD_JOB[..5], &["--print=kubernetes", "--image=kopsrun:1"]].concat();
+    let printed = case.kopsrun(&with_sample(&add));
+    let directory = case.path().canonicalize().expect("a path");
+    let directory = directory.display();
+    printed.says(
+        0,
+        &[
+            &format!("workingDir: \"{directory}\""),
+            &format!("mountPath: \"{directory}/mycluster/inventory.ini\""),
+            &format!("mountPath: \"{directory}/mycluster/group_vars/k8s_cluster/k8s-cluster.yml\""),
+        ],
+    );
+
+    let command = printed
+        .text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("command: [kopsrun, "));
+    let mut words: Vec<&str> = command
+        .expect("a command")
+        .trim_end_matches(']')
+        .split(", ")
+        .collect();
+    words.push("--help");
+    case.kopsrun(&words).says(0, &["Run a job now"]);
+}
+
+#[test]
 fn a_job_on_a_control_plane_node_may_use_sudo() {
     let local = sample("").kopsrun(&with_sample(&ADD_JOB));
     assert!(

@@ -206,6 +206,13 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         return Err(CliFailure::new(ExitKind::Input, "a job can't accept new host keys")
             .hint(format!("accept the key once, before you add the job: kopsrun status --accept-new-host-key {host}")));
     }
+    if args.print == Some(PrintFormat::Kubernetes) && args.operation.hosts.inventory.is_empty() {
+        return Err(CliFailure::new(
+            ExitKind::Input,
+            "a CronJob needs its inventory in its Secret",
+        )
+        .hint("name the inventory: -i FILE"));
+    }
     let mut job = describe(args, context)?;
     // What is wrong with the inventory or a key is reported now, not at night.
     let site = args.operation.site_with_hosts(context)?;
@@ -416,7 +423,10 @@ fn implicit_files(context: &CommandContext) -> Vec<PathBuf> {
         ".aws/config",
     ];
     let paths = usual.iter().map(|name| context.home.join(name));
-    paths.filter(|path| path.is_file()).collect()
+    paths
+        .chain(context.config.file.clone())
+        .filter(|path| path.is_file())
+        .collect()
 }
 
 /// Where a run writes.

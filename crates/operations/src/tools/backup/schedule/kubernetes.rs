@@ -3,6 +3,7 @@
 use super::ScheduledJob;
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Options whose value is a file that the job reads.
@@ -40,10 +41,13 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     let named = words.filter_map(|word| {
         let path = FILES.iter().find_map(|option| word.strip_prefix(option));
         let of_vault = || Some(word.strip_prefix("--vault-id=")?.split_once('@')?.1);
-        path.or_else(of_vault).map(PathBuf::from)
+        // Our own path, or the operator's.
+        Some(job.directory.join(path.or_else(of_vault)?))
     });
+    let variables = list_variable_files(job)
+        .map_err(|error| format!("the inventory's variables can't be listed: {error}"))?;
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
-    for path in named.chain(pod.files.iter().cloned()) {
+    for path in named.chain(variables).chain(pod.files.iter().cloned()) {
         if path.is_dir() {
             return Err(format!(
                 "{} is a directory, and a Secret holds files only: put the inventory into one file",
@@ -91,18 +95,40 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
          \x20         nodeSelector: {{node-role.kubernetes.io/control-plane: \"\"}}\n\
          \x20         tolerations: [{{key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}}, {{key: node-role.kubernetes.io/master, operator: Exists, effect: NoSchedule}}]\n\
          \x20         securityContext: {{fsGroup: 65532}}   # the image runs as non-root and must read the files\n          containers:\n\
-         \x20         - name: kopsrun\n            image: {image}\n            workingDir: {home}\n\
-         \x20           command: [kopsrun, schedule, run, {job}, --spread]\n\
+         \x20         - name: kopsrun\n            image: {image}\n            workingDir: {directory}\n\
+         \x20           command: [kopsrun, backup, schedule, run, {job}, --spread]\n\
          \x20           env: [{{name: HOME, value: {home}}}]\n            volumeMounts:\n\
          \x20           - {{name: state, mountPath: {state}}}\n{mounts}\
          \x20         volumes:\n          - {{name: state, persistentVolumeClaim: {{claimName: {name}}}}}\n\
          \x20         - {{name: files, secret: {{secretName: {name}, defaultMode: 0400}}}}\n",
         schedule = quoted(schedule),
         image = quoted(pod.image),
+        directory = quoted(&job.directory.display().to_string()),
         home = quoted(&pod.home.display().to_string()),
         state = quoted(&pod.state.display().to_string()),
         job = quoted(&job.name),
     ))
+}
+
+/// The files in `group_vars` and `host_vars` beside the job's inventories. The login and the stores are usually there.
+fn list_variable_files(job: &ScheduledJob) -> io::Result<Vec<PathBuf>> {
+    let mut pending = Vec::new();
+    for inventory in job.inventories() {
+        pending.extend(["group_vars", "host_vars"].map(|name| inventory.with_file_name(name)));
+    }
+
+    let mut files = Vec::new();
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            for entry in path.read_dir()? {
+                pending.push(entry?.path());
+            }
+        } else if path.is_file() {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
 }
 
 /// A key of a Secret takes letters, digits, `-`, `_` and `.`.
