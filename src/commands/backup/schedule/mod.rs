@@ -218,6 +218,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     let site = args.operation.site_with_hosts(context)?;
     let stores = site.stores.clone();
     check_self_contained(&stores, context)?;
+    check_login_is_kept(context)?;
     job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
     let [service, timer, _] = unit_names(&job.name);
     let has_timer = install::unit_path(&timer).exists();
@@ -408,6 +409,30 @@ fn check_self_contained(
         )
         .hint("put the keys in ~/.aws/credentials, and region, endpoint_url and ca_bundle in ~/.aws/config")
         .hint("then unset the AWS_* variables and run this command again")),
+    }
+}
+
+/// Ansible's variables for the login, each with the option that a job keeps.
+const LOGIN_VARIABLES: [(&str, &str); 4] = [
+    ("ANSIBLE_REMOTE_USER", "--user"),
+    ("ANSIBLE_BECOME", "--become"),
+    ("ANSIBLE_PRIVATE_KEY_FILE", "--private-key"),
+    ("ANSIBLE_VAULT_PASSWORD_FILE", "--vault-password-file"),
+];
+
+fn check_login_is_kept(context: &CommandContext) -> Result<(), CliFailure> {
+    match LOGIN_VARIABLES
+        .iter()
+        .find(|(name, _)| context.variable(name).is_some())
+    {
+        None => Ok(()),
+        Some((name, option)) => Err(CliFailure::new(
+            ExitKind::Input,
+            format!("a scheduled job won't have {name} from your environment"),
+        )
+        .hint(format!(
+            "unset it, and run this command again with {option}"
+        ))),
     }
 }
 
