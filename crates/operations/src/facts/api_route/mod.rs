@@ -195,7 +195,7 @@ impl NodeRoute {
         Some(match () {
             () if self.has_balancer => format!("local load balancer → {behind}"),
             () if self.has_unknown_balancer(site) => "local load balancer → unknown".to_owned(),
-            () if is_loopback(host) || behind == self.remote.name => {
+            () if is_loopback(host) || is_loopback(&behind) || behind == self.remote.name => {
                 "on the node itself".to_owned()
             }
             () if self.is_external(site) => {
@@ -217,7 +217,7 @@ impl NodeRoute {
             && self
                 .targets
                 .iter()
-                .any(|address| plane_at(site, address).is_none())
+                .any(|address| !is_loopback(address) && plane_at(site, address).is_none())
     }
 }
 

@@ -66,8 +66,10 @@ pub(super) async fn read_machine(
     let remote = site.host(host).await?;
     let look = NewMachineInspection::read_from(&remote).await?;
     let marks = marks.clone().with_inventory(site, host);
+    let has_same_role =
+        groups::control_plane_hosts(site).contains(&peer.remote.name) == peer.is_plane;
     let new_node = NewNode {
-        host_entries: endpoint_access::find_missing_entries(peer, &remote).await?,
+        host_entries: endpoint_access::find_missing_entries(peer, has_same_role, &remote).await?,
         host: host.to_owned(),
         who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,

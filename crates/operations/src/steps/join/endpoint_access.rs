@@ -3,7 +3,7 @@
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::facts::node::kubeconfig;
-use crate::facts::node::rewrite_settings::replace_whole_word;
+use crate::facts::node::rewrite_settings::{NodeNames, replace_whole_word};
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::is_plain_word;
 use crate::facts::template::template_node::TemplateNode;
@@ -20,8 +20,10 @@ use std::net::IpAddr;
 pub(super) type HostEntries = BTreeMap<String, IpAddr>;
 
 /// Returns the names of API endpoints that the template has in its `/etc/hosts`, and the new machine hasn't.
+/// `has_same_role`: not so for a worker whose template is a control-plane node.
 pub(super) async fn find_missing_entries(
     template: &TemplateNode,
+    has_same_role: bool,
     new: &RemoteHost,
 ) -> Result<HostEntries, StepFailure> {
     let admin = template.files.get(ADMIN_KUBECONFIG);
@@ -40,10 +42,26 @@ pub(super) async fn find_missing_entries(
 
     let (known, own) = tokio::try_join!(read_hosts_file(&template.remote), read_hosts_file(new))?;
     names.retain(|name| look_up(&own, name).is_none());
-    let entries = names
-        .into_iter()
-        .filter_map(|name| Some((name.clone(), look_up(&known, &name)?)));
+    let entries = names.into_iter().filter_map(|name| {
+        let address = adapt_address(&name, look_up(&known, &name)?, &template.who, has_same_role)?;
+        Some((name, address))
+    });
     Ok(entries.collect())
+}
+
+/// A loopback address leads the template to itself. The new node keeps it only where it stands for a server that each such node has.
+fn adapt_address(
+    name: &str,
+    address: IpAddr,
+    template: &NodeNames,
+    has_same_role: bool,
+) -> Option<IpAddr> {
+    let first_label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
+    let is_templates_name = first_label(name) == first_label(&template.name);
+    if address.is_loopback() && (is_templates_name || !has_same_role) {
+        return template.address.parse().ok();
+    }
+    Some(address)
 }
 
 async fn read_hosts_file(remote: &RemoteHost) -> Result<String, StepFailure> {
@@ -119,6 +137,25 @@ impl JoinContext {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_templates_loopback_address_becomes_its_own() {
+        let template = NodeNames {
+            name: "master".to_owned(),
+            address: "10.0.0.1".to_owned(),
+            ..NodeNames::default()
+        };
+        let adapt = |name, address: &str, has_same_role| {
+            let address = address.parse().expect("an address");
+            adapt_address(name, address, &template, has_same_role)
+                .expect("an address")
+                .to_string()
+        };
+        assert_eq!(adapt("master", "127.0.1.1", true), "10.0.0.1");
+        assert_eq!(adapt("api", "127.0.0.1", false), "10.0.0.1");
+        assert_eq!(adapt("api", "127.0.0.1", true), "127.0.0.1");
+        assert_eq!(adapt("api", "10.0.0.100", false), "10.0.0.100");
+    }
 
     #[test]
     fn a_name_is_looked_up_as_the_resolver_does() {
