@@ -98,9 +98,27 @@ fn a_minor_upgrade_needs_only_the_minor_version() {
 #[ignore = "make test-full"]
 fn a_worker_is_replaced_and_what_would_fail_after_a_restart_is_refused() {
     let mut cluster = start_guide_cluster("guiderefused");
+    cluster.0.sh(
+        "node4",
+        "echo KUBELET_EXTRA_ARGS=--max-pods=150 >/etc/default/kubelet",
+    );
+    cluster.0.succeed(&["backup", "create"]);
     cluster.0.start_newer_machine("node4");
     let lab = &cluster.0;
     jobs::replace_node(lab, "node4");
+    assert_eq!(
+        cluster.kubectl(&[
+            "get",
+            "node",
+            "node4",
+            "-o=jsonpath={.status.capacity.pods}"
+        ]),
+        "150"
+    );
+    lab.sh(
+        "node4",
+        "rm /etc/default/kubelet; systemctl restart kubelet",
+    );
 
     lab.sh("node4", "sed -i /failSwapOn/d /var/lib/kubelet/config.yaml; echo '/swap none swap sw 0 0' >>/etc/fstab");
     lab.kopsrun(&["patch", "--limit", "node4", "--reboot", "always", "--plan"])

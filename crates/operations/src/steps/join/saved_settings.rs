@@ -3,6 +3,7 @@
 use super::ReplacedNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
 use crate::engine::variables::{KOPSRUN_KEEP_NODE_SETTINGS, KUBELET_CONFIGURATION};
 use crate::facts::cluster_identity::sets_of_this_cluster;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
@@ -10,7 +11,7 @@ use crate::facts::settings;
 use crate::facts::template::compare_files::compare_contents;
 use crate::facts::template::template_node::{TemplateNode, is_of_plane};
 use kopsrun_backup::find_certificates::{self, HostFile};
-use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS};
+use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS, MANIFESTS};
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -54,13 +55,20 @@ impl SavedSettings {
         template: &TemplateNode,
     ) -> Result<Self, StepFailure> {
         let hosts = [&old.node, &template.remote.name];
+        // The only worker has a control-plane node as its template.
+        let is_template_control_plane =
+            groups::control_plane_hosts(site).contains(&template.remote.name);
         let mut sets = kopsrun_backup::list(&site.backups)?.sets;
         // A set from after the machine was lost may have its empty successor. A worker's files never reach a control-plane node.
         sets.retain(|set| {
             hosts.iter().all(|host| {
                 set.manifest.node(host).is_some_and(|one| {
-                    one.is_of_worker() != template.is_plane
-                        && one.file(KUBELET_KUBECONFIG).is_some()
+                    let is_worker = if **host == old.node {
+                        !template.is_plane
+                    } else {
+                        !is_template_control_plane
+                    };
+                    one.is_of_worker() == is_worker && one.file(KUBELET_KUBECONFIG).is_some()
                 })
             })
         });
@@ -82,6 +90,18 @@ impl SavedSettings {
         };
         let usual = usual?;
         let mut files = select_own_files(own?, [&usual, &template.files], &names);
+        let mut notes = Vec::new();
+        if is_template_control_plane && !template.is_plane {
+            // A worker's own static pod, such as its load balancer, needs settings that neither the set nor this template has.
+            let pods = files.keys().filter(|path| path.starts_with(MANIFESTS));
+            notes.extend(pods.map(|path| {
+                format!(
+                    "{} had the static pod {path}, which the new node doesn't get",
+                    old.node
+                )
+            }));
+            files.retain(|path, _| !path.starts_with(MANIFESTS));
+        }
         let declared = site
             .variable(&old.node, KUBELET_CONFIGURATION)?
             .unwrap_or_default();
@@ -102,9 +122,10 @@ impl SavedSettings {
             "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
             old.node, set.manifest.set
         );
+        notes.extend((!files.is_empty()).then_some(note));
         Ok(Self {
             names: names.from,
-            notes: Vec::from_iter((!files.is_empty()).then_some(note)),
+            notes,
             files,
         })
     }
