@@ -46,6 +46,7 @@ fn a_new_control_plane_node_can_hold_the_virtual_ip() {
         said.contains("2 of 3 control-plane nodes can hold it") && said.contains(ZONE),
         "{said}"
     );
+    assert!(!said.contains("package keepalived"), "{said}");
     let make_super_admin = "kubeadm init phase kubeconfig super-admin";
     assert!(said.contains(make_super_admin), "{said}");
     cluster.0.sh(

@@ -42,8 +42,6 @@ const MORE: [&str; 5] = [
 ];
 /// kubespray's `auto_renew_certificates`: a timer, its service and a script.
 const RENEWAL: &str = "k8s-certs-renew";
-/// The load balancer and the virtual IP of kubeadm's guide, where they are services of a control-plane node.
-const ENDPOINT_SERVICES: [&str; 2] = ["haproxy", "keepalived"];
 /// Settings name files and directories below these; all else belongs to the machine.
 const OWN: &[&str] = &[
     concat!(KUBE_DIR, "/"),
@@ -320,22 +318,34 @@ fn build_query<'a>(
     query
 }
 
-/// Adds the programs and settings of those [`ENDPOINT_SERVICES`] that run. Returns haproxy's unit, which may start before the kubelet.
+/// Adds the programs and settings of haproxy and keepalived, as in kubeadm's guide. Returns haproxy's unit, which may start before the kubelet.
 /// keepalived must not: it would take the virtual IP to a node without an API server.
 async fn add_endpoint_services(
     remote: &RemoteHost,
     query: &mut SystemQuery,
 ) -> Result<Option<String>, StepFailure> {
-    let argv = [&["systemctl", "is-active"][..], &ENDPOINT_SERVICES].concat();
-    let states = remote.query(&argv).await?.output;
-    let services = ENDPOINT_SERVICES.into_iter().zip(states.lines());
-    let running: Vec<&str> = services
-        .filter(|(_, state)| *state == "active")
-        .map(|(name, _)| name)
-        .collect();
+    let haproxy = remote.query(&["systemctl", "is-active", "haproxy"]).await?;
+    // keepalived counts also while it is only enabled: a new node is compared with the others before it starts there.
+    let mut keepalived = host_files::files(remote, &[KEEPALIVED_CONFIG]).await?;
+    if !keepalived.is_empty()
+        && !remote
+            .query(&["systemctl", "is-enabled", "keepalived"])
+            .await?
+            .is_success
+        && !remote
+            .query(&["systemctl", "is-active", "keepalived"])
+            .await?
+            .is_success
+    {
+        keepalived.clear();
+    }
+    let services = [
+        ("haproxy", haproxy.is_success),
+        ("keepalived", !keepalived.is_empty()),
+    ];
 
-    for name in &running {
-        query.commands.insert((*name).to_owned());
+    for (name, _) in services.into_iter().filter(|(_, is_used)| *is_used) {
+        query.commands.insert(name.to_owned());
         query.files.extend([
             format!("/etc/{name}"),
             format!("/etc/default/{name}"),
@@ -344,20 +354,13 @@ async fn add_endpoint_services(
             format!("{UNIT_DIRECTORY}/{name}.service.d"),
         ]);
     }
-    if running.contains(&"keepalived") {
-        // Its checks and notifications are scripts.
-        for file in host_files::files(remote, &[KEEPALIVED_CONFIG])
-            .await?
-            .values()
-        {
-            let text = String::from_utf8_lossy(file.bytes.expose());
-            let scripts = list_paths(&text).filter(|path| !path.starts_with("/etc/keepalived/"));
-            query.named.extend(scripts.map(str::to_owned));
-        }
+    // Its checks and notifications are scripts.
+    for file in keepalived.values() {
+        let text = String::from_utf8_lossy(file.bytes.expose());
+        let scripts = list_paths(&text).filter(|path| !path.starts_with("/etc/keepalived/"));
+        query.named.extend(scripts.map(str::to_owned));
     }
-    Ok(running
-        .contains(&"haproxy")
-        .then(|| "haproxy.service".to_owned()))
+    Ok(haproxy.is_success.then(|| "haproxy.service".to_owned()))
 }
 
 /// Its settings, and all that they name.
