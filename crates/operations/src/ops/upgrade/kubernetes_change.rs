@@ -158,7 +158,7 @@ impl KubernetesChange {
         };
         let notes = urls.iter().map(|url| {
             format!(
-                "the nodes get this package source, with its key: {url}/v{}.{}",
+                "the nodes get this package source, with its key, in a file kopsrun-kubernetes-* of their own: {url}/v{}.{}",
                 version.major, version.minor
             )
         });
