@@ -155,10 +155,7 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
         .says(0, &["template node worker5"]);
 
     // A dead host with another name than its Node has nothing by which that could be found.
-    let aliased = INVENTORY.replace(
-        "node5 ansible_host=198.18.0.15",
-        "worker5 ansible_host=198.18.0.99",
-    );
+    let aliased = aliased.replace("198.18.0.15", "198.18.0.99");
     cluster.0.write("mycluster/inventory.ini", &aliased);
     for command in ["remove-node", "replace-node"] {
         cluster

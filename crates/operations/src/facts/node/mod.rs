@@ -160,7 +160,7 @@ pub(crate) fn list_unlisted<'a>(site: &ClusterSite, nodes: &'a [Node]) -> Vec<&'
         .collect()
 }
 
-/// For a host for which [`find`] has found no node, and whose machine can't say which one it was.
+/// For a host for which [`find`] has found no node.
 ///
 /// # Errors
 /// The host may be a node that no host of the inventory is. Its name is then another one, and its address in the cluster is unknown.
@@ -174,16 +174,16 @@ pub(crate) fn require_absent(
     {
         return Ok(());
     }
-    // Where SSH goes to the nodes' own addresses, that of this host would have found its node.
-    let of_nodes: BTreeSet<&str> = nodes.iter().flat_map(addresses).collect();
-    if hosts
-        .iter()
-        .any(|one| of_nodes.contains(site.addresses(one).for_ssh()))
-    {
-        return Ok(());
-    }
 
     let mut unlisted = list_unlisted(site, nodes);
+    // Where all other hosts have the names of their nodes, one that works and isn't listed is somebody else's, such as an autoscaler's.
+    let names: BTreeSet<&str> = nodes.iter().map(name).collect();
+    if hosts
+        .iter()
+        .all(|one| one == host || names.contains(one.to_ascii_lowercase().as_str()))
+    {
+        unlisted.retain(|node| !kube::is_ready(node));
+    }
     if unlisted.is_empty() {
         return Ok(());
     }
