@@ -114,7 +114,7 @@ impl SavedSettings {
             let Some(merged) = versions.merge(&declared) else {
                 return false;
             };
-            file.bytes = Secret::new(settings::format_document(&merged, false).into_bytes());
+            file.bytes = Secret::new(versions.format(&merged).into_bytes());
             true
         });
         let paths = Vec::from_iter(files.keys().map(String::as_str)).join(", ");
@@ -158,6 +158,8 @@ struct KubeletVersions {
     usual: Json,
     /// The template's, today.
     current: Json,
+    /// The same as its file has it.
+    current_text: String,
 }
 
 impl KubeletVersions {
@@ -173,23 +175,24 @@ impl KubeletVersions {
             to: names.from.clone(),
         };
         let of_template = |file: Option<&HostFile>| {
-            let text = str::from_utf8(file?.bytes.expose()).ok()?;
-            settings::parse_document(to_old.settings(text).as_bytes())
+            Some(to_old.settings(str::from_utf8(file?.bytes.expose()).ok()?))
         };
         let own = settings::parse_document(own.bytes.expose())?;
         if own["kind"] != "KubeletConfiguration" {
             return None;
         }
+        let current_text = of_template(current)?;
         Some(Self {
             own,
-            usual: of_template(usual)?,
-            current: of_template(current)?,
+            usual: settings::parse_document(of_template(usual)?.as_bytes())?,
+            current: settings::parse_document(current_text.as_bytes())?,
+            current_text,
         })
     }
 
     /// Today's settings, with the keys in which the old node differed, and then those that the inventory has `declared`. So nothing that
     /// was changed since the backup is set back. None: that leaves today's settings as they are.
-    fn merge(self, declared: &Json) -> Option<Json> {
+    fn merge(&self, declared: &Json) -> Option<Json> {
         let own = self.own.as_object()?;
         let usual = self.usual.as_object()?;
         let mut merged = self.current.as_object()?.clone();
@@ -207,6 +210,34 @@ impl KubeletVersions {
         }
         (merged != self.current).then_some(merged)
     }
+
+    /// The template's file with the keys in which `merged` differs. The other lines stay, so that the two files differ only in those keys.
+    fn format(&self, merged: &Json) -> String {
+        let mut text = String::new();
+        let mut is_kept = true;
+        for line in self.current_text.lines() {
+            if let Some((key, _)) = line.split_once(':')
+                && line.starts_with(char::is_alphabetic)
+            {
+                is_kept = merged.get(key) == self.current.get(key);
+            }
+            if is_kept {
+                text.extend([line, "\n"]);
+            }
+        }
+
+        let mut changed = merged.as_object().cloned().unwrap_or_default();
+        changed.retain(|key, value| self.current.get(key) != Some(value));
+        if !changed.is_empty() {
+            text += &settings::format_document(&Json::Object(changed), false);
+        }
+        // The file may be JSON, or YAML in another form than a key for each line.
+        if settings::parse_document(text.as_bytes()).as_ref() == Some(merged) {
+            text
+        } else {
+            settings::format_document(merged, false)
+        }
+    }
 }
 
 #[cfg(test)]
@@ -221,6 +252,9 @@ mod tests {
             own: json!({ "maxPods": 150, "cpuManagerPolicy": "static", "serializeImagePulls": true }),
             usual: json!({ "maxPods": 110, "serializeImagePulls": true }),
             current: json!({ "maxPods": 110, "serializeImagePulls": false, "podPidsLimit": 4096 }),
+            current_text:
+                "# ours\nmaxPods: 110\nserializeImagePulls:   false\npodPidsLimit: 4096\n"
+                    .to_owned(),
         };
         let wanted = |pods: u32| json!({ "maxPods": pods, "cpuManagerPolicy": "static", "serializeImagePulls": false, "podPidsLimit": 4096 });
 
@@ -228,6 +262,10 @@ mod tests {
         assert_eq!(
             versions().merge(&json!({ "maxPods": 160 })),
             Some(wanted(160))
+        );
+        assert_eq!(
+            versions().format(&wanted(150)),
+            "# ours\nserializeImagePulls:   false\npodPidsLimit: 4096\ncpuManagerPolicy: static\nmaxPods: 150\n"
         );
     }
 
