@@ -18,7 +18,7 @@ use kopsrun_journal::LockHolder;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::first_answers::collect_answers;
 use kopsrun_operations::engine::groups::etcd_hosts;
-use kopsrun_operations::facts::node;
+use kopsrun_operations::facts::{addresses, node};
 use kopsrun_operations::facts::{cluster_identity, concurrent_maintenance, recent_backup};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -185,7 +185,8 @@ impl Environment for LiveEnvironment {
         let kube = &self.healing_store().kube;
         let ready = node::api::readiness_of(kube).await;
         ready.map_err(|why| format!("the API server is not ready: {why}"))?;
-        let all = kube.nodes().await.map_err(|error| error.to_string())?;
+        let all = addresses::list_nodes(self.prober.site(), kube).await;
+        let all = all.map_err(|why| why.message)?;
         let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self
             .prober

@@ -7,6 +7,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::slow_hosts;
 use crate::journal::RunMeta;
+use crate::operations::facts::addresses;
 use crate::operations::facts::node::{self, parse_labels};
 use crate::operations::steps::maintenance_cordon;
 use crate::operations::steps::taints::retaint;
@@ -63,7 +64,7 @@ pub(crate) fn cordon(
     );
     block_on(context, async {
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
-        let all = kube.nodes().await.map_err(kube_failure)?;
+        let all = addresses::list_nodes(&site, &kube).await?;
         let chosen: Result<Vec<&str>, _> = args
             .nodes
             .iter()
@@ -89,7 +90,7 @@ pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, Cl
     let site = args.operation.site(context)?;
     block_on(context, async {
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
-        let all = kube.nodes().await.map_err(kube_failure)?;
+        let all = addresses::list_nodes(&site, &kube).await?;
         let node = node::name(node::require_node(&site, &all, &args.node)?);
         kube.label(node, &labels).await.map_err(kube_failure)?;
         context.print(&format!("{node} is labelled\n"))?;
@@ -103,7 +104,7 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
     let site = args.operation.site(context)?;
     block_on(context, async {
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
-        let all = kube.nodes().await.map_err(kube_failure)?;
+        let all = addresses::list_nodes(&site, &kube).await?;
         let node = node::require_node(&site, &all, &args.node)?;
         let change = |now: &[_]| parse_labels::taints(now, &args.taints);
         let taints = retaint(&kube, node::name(node), change).await?;

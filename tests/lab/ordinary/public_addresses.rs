@@ -154,6 +154,13 @@ fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
         .kopsrun(&["replace-node", "worker4", "--in-place", "--plan"])
         .says(0, &["template node worker5"]);
 
+    cluster
+        .0
+        .kopsrun(&["node", "label", "worker4", "rack=a"])
+        .says(0, &["node4 is labelled"]);
+    let doctor = cluster.0.kopsrun(&["doctor"]).text();
+    assert!(!doctor.contains("not in the inventory"), "{doctor}");
+
     // A dead host with another name than its Node has nothing by which that could be found.
     let aliased = aliased.replace("198.18.0.15", "198.18.0.99");
     cluster.0.write("mycluster/inventory.ini", &aliased);

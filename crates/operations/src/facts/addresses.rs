@@ -92,10 +92,7 @@ pub(crate) async fn observe(site: &ClusterSite, new_host: Option<&str>) {
 ///
 /// # Errors
 /// The Nodes can't be listed.
-pub(crate) async fn list_nodes(
-    site: &ClusterSite,
-    kube: &KubeClient,
-) -> Result<Vec<Node>, StepFailure> {
+pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Node>, StepFailure> {
     let nodes = kube.nodes().await?;
     let names: BTreeSet<&str> = nodes.iter().map(node::name).collect();
     let mut workers = groups::plain_workers(site);
@@ -132,6 +129,21 @@ pub(crate) async fn list_nodes(
         }
     }
     Ok(nodes)
+}
+
+/// Enough nodes to [`node::find`] these hosts among them. All are listed only for many hosts, or for one whose node has another name.
+pub(crate) async fn read_nodes_of_hosts(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    hosts: &[String],
+) -> Result<Vec<Node>, StepFailure> {
+    if hosts.len() <= groups::FEW_WORKERS {
+        let named = join_all(hosts.iter().map(|host| node::read_namesake(kube, host))).await;
+        if let Some(nodes) = named.into_iter().collect() {
+            return Ok(nodes);
+        }
+    }
+    list_nodes(site, kube).await
 }
 
 /// The address of the one of these Nodes that the worker is: its DNS name leads there, or its machine has that address and machine ID.

@@ -2,6 +2,7 @@
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::addresses;
 use crate::facts::node;
 use crate::steps::fence::HostFence;
 use crate::steps::lock_cluster;
@@ -27,7 +28,8 @@ pub(super) async fn read_node(
     let Some(kube) = node::open_if_there(&cx.site).await? else {
         return Ok(None);
     };
-    let nodes = node::read_for_hosts(&kube, &[host.to_owned()]).await?;
+    let nodes = addresses::read_nodes_of_hosts(&cx.site, &kube, &[host.to_owned()]).await?;
+    node::refuse_contested(&cx.site, &nodes, host)?;
     Ok(node::find(&cx.site, &nodes, host).map(|found| (kube, found.clone())))
 }
 

@@ -6,6 +6,7 @@ use crate::engine::first_answers::collect_answers;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{PlanEffects, RunContext, StepFailure, groups};
+use crate::facts::addresses;
 use crate::facts::controllers;
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self, own_machine};
@@ -171,7 +172,7 @@ impl<'a> ClusterWatch<'a> {
         if hosts.is_empty() {
             return Ok(());
         }
-        let named = node::read_for_hosts(&self.kube, &hosts).await?;
+        let named = addresses::read_nodes_of_hosts(site, &self.kube, &hosts).await?;
         let all = OnceCell::new();
         let connections = hosts.iter().map(async |host| {
             let own = node::find(site, &named, host)?;
@@ -390,7 +391,9 @@ pub(crate) async fn report_joined(
     subject: &str,
 ) -> OperationReport {
     let nodes = match open_kube(site, groups::control_plane_hosts(site)).await {
-        Ok(Some(kube)) => node::read_for_hosts(&kube, hosts).await.ok(),
+        Ok(Some(kube)) => addresses::read_nodes_of_hosts(site, &kube, hosts)
+            .await
+            .ok(),
         _ => None,
     };
     let is_cordoned = |host: &&String| {

@@ -6,6 +6,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::KOPSRUN_PROBE_IMAGE;
 use crate::engine::{StepFailure, WaitControl};
+use crate::facts::addresses;
 use crate::facts::node;
 use crate::steps::{maintenance_cordon, readiness};
 use jiff::Timestamp;
@@ -76,7 +77,8 @@ impl PodProbe<'_> {
         limit: Duration,
         worked_before: Option<bool>,
     ) -> Result<(), StepFailure> {
-        let nodes = node::read_for_hosts(self.kube, &[host.to_owned()]).await?;
+        let nodes =
+            addresses::read_nodes_of_hosts(self.site, self.kube, &[host.to_owned()]).await?;
         let node = node::require_node(self.site, &nodes, host)?;
         let target = ProbeTarget::without_scheduler(host, node);
         self.verify_target(target, limit, worked_before).await

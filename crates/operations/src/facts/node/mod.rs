@@ -11,7 +11,7 @@ pub mod api;
 pub mod parse_labels;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::{FEW_WORKERS, PLANES, control_plane_hosts};
+use crate::engine::groups::{PLANES, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -248,20 +248,6 @@ pub(crate) async fn read_namesake(kube: &KubeClient, host: &str) -> Option<Node>
         return None;
     }
     kube.node(&name).await.ok()?
-}
-
-/// Enough nodes to [`find`] these hosts among them. All are listed only for many hosts, or for one whose node has another name.
-pub(crate) async fn read_for_hosts(
-    kube: &KubeClient,
-    hosts: &[String],
-) -> Result<Vec<Node>, KubeError> {
-    if hosts.len() <= FEW_WORKERS {
-        let named = join_all(hosts.iter().map(|host| read_namesake(kube, host))).await;
-        if let Some(nodes) = named.into_iter().collect() {
-            return Ok(nodes);
-        }
-    }
-    kube.nodes().await
 }
 
 /// The host of the inventory that the node with this name is.

@@ -4,6 +4,7 @@ use super::RecoverOptions;
 use super::carry_out::show_whole;
 use crate::engine::report::OperationStop;
 use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::addresses;
 use crate::facts::etcd::{self, detect_quorum};
 use crate::facts::{fence, node};
 use crate::ops::fence_node::FenceOptions;
@@ -67,7 +68,7 @@ impl RecoverOptions {
         let Some(kube) = node::open_if_there(&cx.site).await? else {
             return Ok(());
         };
-        let nodes = node::read_for_hosts(&kube, &hosts).await?;
+        let nodes = addresses::read_nodes_of_hosts(&cx.site, &kube, &hosts).await?;
         for host in hosts {
             if let Some(found) = node::find(&cx.site, &nodes, &host)
                 && !fence::has_running_sshd(&cx.site, &host).await

@@ -7,7 +7,7 @@ use crate::facts::machine::{check_start_at_boot, read_machine};
 use crate::facts::node::{self, own_machine};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
-use crate::facts::{api_requests, control_plane, controllers};
+use crate::facts::{addresses, api_requests, control_plane, controllers};
 use crate::steps::{supervise, update_apiservers};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -34,7 +34,7 @@ pub(super) async fn check(
     let mut findings = Vec::new();
     let all = async {
         let kube = node::open(site).await?;
-        let nodes = kube.nodes().await?;
+        let nodes = addresses::list_nodes(site, &kube).await?;
         let machines = join_all(
             hosts
                 .iter()
