@@ -475,10 +475,8 @@ async fn is_no_other(
         .hint("remove it from this inventory"));
     }
     let id = read_machine_id(machine).await?;
-    let is_it = |node: &&Node| {
-        machine_id(node) == Some(&id) && node::host(site, nodes, node::name(node)).is_none()
-    };
-    let Some(node) = nodes.iter().find(is_it) else {
+    let mut unlisted = node::list_unlisted(site, nodes).into_iter();
+    let Some(node) = unlisted.find(|node| machine_id(node) == Some(&id)) else {
         return Ok(());
     };
     let (name, address) = (node::name(node), node::addresses(node).next());

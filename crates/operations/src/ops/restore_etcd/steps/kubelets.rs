@@ -13,7 +13,6 @@ use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSignal};
 use kopsrun_journal::MessageLevel;
-use std::collections::BTreeSet;
 
 pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
     let programs = if restore.is_rollback {
@@ -108,13 +107,9 @@ async fn nodes_outside_inventory(restore: &RestoreContext) -> Vec<String> {
         return Vec::new();
     };
     let nodes = kube.nodes().await.unwrap_or_default();
-    let hosts = groups::planes_and_workers(&restore.cx.site).into_iter();
-    let known: BTreeSet<&str> = hosts
-        .filter_map(|host| node::find(&restore.cx.site, &nodes, &host))
-        .map(node::name)
-        .collect();
-    let all = nodes.iter().map(node::name);
-    all.filter(|name| !known.contains(name))
-        .map(str::to_owned)
+    let unlisted = node::list_unlisted(&restore.cx.site, &nodes);
+    unlisted
+        .into_iter()
+        .map(|one| node::name(one).to_owned())
         .collect()
 }
