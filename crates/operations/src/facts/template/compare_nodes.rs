@@ -46,6 +46,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             system,
             version,
             is_plane,
+            has_same_role: _,
             files,
             kubeconfig,
             runtime,

@@ -50,13 +50,7 @@ pub(crate) async fn read_host(
     is_plane: bool,
     check: ProgramCheck,
 ) -> Result<TemplateNode, StepFailure> {
-    Box::pin(TemplateNode::read(
-        site.host(host).await?,
-        node,
-        is_plane,
-        check,
-    ))
-    .await
+    Box::pin(TemplateNode::read(site, host, node, is_plane, check)).await
 }
 
 pub(crate) fn list_differences(one: &TemplateNode, other: &TemplateNode) -> Vec<NodeDifference> {

@@ -5,8 +5,8 @@ use super::container_runtime::{
     ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
 };
 use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
-use crate::engine::StepFailure;
-use crate::engine::host_files;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups, host_files};
 use crate::facts::api_route::endpoint_change::EndpointChange;
 use crate::facts::host::has_path;
 use crate::facts::machine::{check_node_layout, list_named_files};
@@ -64,6 +64,8 @@ pub(crate) struct TemplateNode {
     pub(crate) version: String,
     /// It was read as a control-plane node.
     pub(crate) is_plane: bool,
+    /// It has the role that it was read for. Not so for the template of the first worker, which is a control-plane node.
+    pub(crate) has_same_role: bool,
     pub(crate) files: BTreeMap<String, HostFile>,
     /// How its kubelet reaches the cluster.
     pub(crate) kubeconfig: String,
@@ -94,11 +96,13 @@ impl TemplateNode {
     }
 
     pub(crate) async fn read(
-        remote: RemoteHost,
+        site: &ClusterSite,
+        host: &str,
         node: &Node,
         plane: bool,
         check: ProgramCheck,
     ) -> Result<Self, StepFailure> {
+        let remote = site.host(host).await?;
         let services: Vec<&str> = if plane {
             PLANE.iter().chain(NODE).copied().collect()
         } else {
@@ -215,6 +219,7 @@ impl TemplateNode {
             units: units.chain(timer).chain(balancer).collect(),
             version: kubelet_version(node).to_owned(),
             is_plane: plane,
+            has_same_role: groups::control_plane_hosts(site).contains(&remote.name) == plane,
             system,
             runtime,
             swaps: machine.kernel().has_swap,

@@ -48,7 +48,7 @@ pub(super) async fn set_endpoint(
     }
     // The kubelet of a control-plane node asks its own API server; a worker asks where the cluster says.
     if !plane
-        && control_plane_hosts.contains(&peer.remote.name)
+        && !peer.has_same_role
         && let Some(endpoint) = api_route::cluster_endpoint(kube).await?
         && let Some(own) = kubeconfig::value(&peer.kubeconfig, "server")
     {
@@ -66,10 +66,8 @@ pub(super) async fn read_machine(
     let remote = site.host(host).await?;
     let look = NewMachineInspection::read_from(&remote).await?;
     let marks = marks.clone().with_inventory(site, host);
-    let has_same_role =
-        groups::control_plane_hosts(site).contains(&peer.remote.name) == peer.is_plane;
     let new_node = NewNode {
-        host_entries: endpoint_access::find_missing_entries(peer, has_same_role, &remote).await?,
+        host_entries: endpoint_access::find_missing_entries(peer, &remote).await?,
         host: host.to_owned(),
         who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,

@@ -20,10 +20,8 @@ use std::net::IpAddr;
 pub(super) type HostEntries = BTreeMap<String, IpAddr>;
 
 /// Returns the names of API endpoints that the template has in its `/etc/hosts`, and the new machine hasn't.
-/// `has_same_role`: not so for a worker whose template is a control-plane node.
 pub(super) async fn find_missing_entries(
     template: &TemplateNode,
-    has_same_role: bool,
     new: &RemoteHost,
 ) -> Result<HostEntries, StepFailure> {
     let admin = template.files.get(ADMIN_KUBECONFIG);
@@ -43,7 +41,12 @@ pub(super) async fn find_missing_entries(
     let (known, own) = tokio::try_join!(read_hosts_file(&template.remote), read_hosts_file(new))?;
     names.retain(|name| look_up(&own, name).is_none());
     let entries = names.into_iter().filter_map(|name| {
-        let address = adapt_address(&name, look_up(&known, &name)?, &template.who, has_same_role)?;
+        let address = adapt_address(
+            &name,
+            look_up(&known, &name)?,
+            &template.who,
+            template.has_same_role,
+        )?;
         Some((name, address))
     });
     Ok(entries.collect())

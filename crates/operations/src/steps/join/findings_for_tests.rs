@@ -18,6 +18,7 @@ impl JoinFindings {
             system: Default::default(),
             version: String::new(),
             is_plane: etcd_pod,
+            has_same_role: true,
             files: Default::default(),
             kubeconfig: String::new(),
             runtime: None,

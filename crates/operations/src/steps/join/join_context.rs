@@ -74,11 +74,6 @@ impl JoinContext {
         })
     }
 
-    /// Not so for the first worker, whose template is a control-plane node.
-    pub(super) fn has_same_role(&self) -> bool {
-        groups::control_plane_hosts(&self.cx.site).contains(&self.peer.remote.name) == self.plane
-    }
-
     pub(super) fn is_kubesprays(&self) -> bool {
         matches!(self.provisioner, NodeProvisioner::Kubespray(_))
     }

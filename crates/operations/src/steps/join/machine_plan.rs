@@ -309,7 +309,7 @@ impl JoinContext {
         mut text: String,
     ) -> Result<String, StepFailure> {
         // A first worker: kube-proxy of a control-plane node asks the API server beside it, and a worker has none.
-        if !self.has_same_role()
+        if !self.peer.has_same_role
             && path.starts_with(KUBE_DIR)
             && let Some(own) = kubeconfig::value(&text, "server")
         {

@@ -124,7 +124,7 @@ impl JoinContext {
 
     /// Of the template's static pods and `DaemonSet` pods, and of the cluster's DNS.
     async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
-        let has_same_role = self.has_same_role();
+        let has_same_role = self.peer.has_same_role;
         let mut pods = self.kube.pods_on(template, "").await?;
         pods.retain(|pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();

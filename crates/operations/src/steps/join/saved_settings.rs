@@ -3,7 +3,6 @@
 use super::ReplacedNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups;
 use crate::engine::variables::{KOPSRUN_KEEP_NODE_SETTINGS, KUBELET_CONFIGURATION};
 use crate::facts::cluster_identity::sets_of_this_cluster;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
@@ -56,8 +55,7 @@ impl SavedSettings {
     ) -> Result<Self, StepFailure> {
         let hosts = [&old.node, &template.remote.name];
         // The only worker has a control-plane node as its template.
-        let is_template_control_plane =
-            groups::control_plane_hosts(site).contains(&template.remote.name);
+        let is_template_control_plane = template.is_plane || !template.has_same_role;
         let mut sets = kopsrun_backup::list(&site.backups)?.sets;
         // A set from after the machine was lost may have its empty successor. A worker's files never reach a control-plane node.
         sets.retain(|set| {
@@ -91,7 +89,7 @@ impl SavedSettings {
         let usual = usual?;
         let mut files = select_own_files(own?, [&usual, &template.files], &names);
         let mut notes = Vec::new();
-        if is_template_control_plane && !template.is_plane {
+        if !template.has_same_role {
             // A worker's own static pod, such as its load balancer, needs settings that neither the set nor this template has.
             let pods = files.keys().filter(|path| path.starts_with(MANIFESTS));
             notes.extend(pods.map(|path| {

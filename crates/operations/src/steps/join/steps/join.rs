@@ -213,7 +213,7 @@ impl JoinContext {
             .kube
             .node(&self.peer.who.name)
             .await?
-            .filter(|_| self.has_same_role())
+            .filter(|_| self.peer.has_same_role)
         else {
             return Ok(None);
         };
