@@ -11,6 +11,11 @@ pub fn host_and_port(url: &str) -> Option<(String, u16)> {
     ))
 }
 
+/// The first label of a DNS name, in small letters: `db1` for `DB1.example.com`.
+pub(crate) fn short_name(name: &str) -> String {
+    name.split('.').next().unwrap_or(name).to_lowercase()
+}
+
 pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }

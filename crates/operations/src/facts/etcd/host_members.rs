@@ -2,6 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
+use crate::facts::urls::short_name;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,8 +42,7 @@ impl DeclaredMember {
 
 /// Returns whether a DNS name belongs to a host: `db1.example.com` belongs to the hosts `db1` and `DB1.corp`.
 pub(crate) fn is_named_after(name: &str, host: &str) -> bool {
-    let label = |name: &str| name.split('.').next().map(str::to_lowercase);
-    name.parse::<IpAddr>().is_err() && label(name) == label(host)
+    name.parse::<IpAddr>().is_err() && short_name(name) == short_name(host)
 }
 
 /// Returns the id of each host's member. No member is given to two hosts.

@@ -1,6 +1,7 @@
 //! The settings of one host for another: the other's names and addresses take the place of its own. Pure.
 
 use crate::facts::node;
+use crate::facts::urls::short_name;
 use kopsrun_cluster::kube::Node;
 use std::net::IpAddr;
 
@@ -46,10 +47,9 @@ impl HostSubstitution {
         let text = self.addresses(text);
         let (old, new) = (&self.from.name, &self.to.name);
         // Certificates may have a name in small letters, or without its domain. Without a number that may be a word like any other.
-        let label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
         let is_numbered =
-            old.starts_with(char::is_alphabetic) && label(old).contains(char::is_numeric);
-        let short = is_numbered.then(|| (label(old), label(new)));
+            old.starts_with(char::is_alphabetic) && short_name(old).contains(char::is_numeric);
+        let short = is_numbered.then(|| (short_name(old), short_name(new)));
         let forms = [
             (old.clone(), new.clone()),
             (old.to_lowercase(), new.to_lowercase()),

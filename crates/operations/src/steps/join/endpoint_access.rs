@@ -7,7 +7,7 @@ use crate::facts::node::rewrite_settings::{NodeNames, replace_whole_word};
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::is_plain_word;
 use crate::facts::template::template_node::TemplateNode;
-use crate::facts::urls::host_and_port;
+use crate::facts::urls::{host_and_port, short_name};
 use crate::steps::route::keepalived_peers;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
@@ -59,8 +59,7 @@ fn adapt_address(
     template: &NodeNames,
     has_same_role: bool,
 ) -> Option<IpAddr> {
-    let first_label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
-    let is_templates_name = first_label(name) == first_label(&template.name);
+    let is_templates_name = short_name(name) == short_name(&template.name);
     if address.is_loopback() && (is_templates_name || !has_same_role) {
         return template.address.parse().ok();
     }

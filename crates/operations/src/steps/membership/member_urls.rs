@@ -6,7 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_addresses::is_ip;
 use crate::facts::etcd::host_members::is_named_after;
-use crate::facts::urls::{is_local, url_host};
+use crate::facts::urls::{is_local, short_name, url_host};
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 
@@ -43,7 +43,7 @@ pub(super) fn choose_urls(
     let counterpart = |url: &str| {
         let old = address(url)?;
         if is_named_after(&old, peer) {
-            let label = host.split('.').next()?.to_lowercase();
+            let label = short_name(host);
             return Some(
                 old.split_once('.')
                     .map_or(label.clone(), |(_, domain)| format!("{label}.{domain}")),
