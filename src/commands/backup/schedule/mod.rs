@@ -218,7 +218,6 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     let site = args.operation.site_with_hosts(context)?;
     let stores = site.stores.clone();
     check_self_contained(&stores, context)?;
-    check_login_is_kept(context)?;
     job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
     let [service, timer, _] = unit_names(&job.name);
     let has_timer = install::unit_path(&timer).exists();
@@ -394,24 +393,6 @@ const AWS: [&str; 10] = [
     "AWS_ALLOW_HTTP",
 ];
 
-/// A job has none of the environment in which it is set up.
-fn check_self_contained(
-    stores: &[Arc<dyn BackupStore>],
-    context: &CommandContext,
-) -> Result<(), CliFailure> {
-    let bucket = stores.iter().any(|store| store.name().starts_with("s3://"));
-    let mut names = AWS.iter().filter(|_| bucket);
-    match names.find(|name| context.variable(name).is_some()) {
-        None => Ok(()),
-        Some(name) => Err(CliFailure::new(
-            ExitKind::Input,
-            format!("a scheduled job won't have {name} from your environment"),
-        )
-        .hint("put the keys in ~/.aws/credentials, and region, endpoint_url and ca_bundle in ~/.aws/config")
-        .hint("then unset the AWS_* variables and run this command again")),
-    }
-}
-
 /// Ansible's variables for the login, each with the option that a job keeps.
 const LOGIN_VARIABLES: [(&str, &str); 4] = [
     ("ANSIBLE_REMOTE_USER", "--user"),
@@ -420,20 +401,31 @@ const LOGIN_VARIABLES: [(&str, &str); 4] = [
     ("ANSIBLE_VAULT_PASSWORD_FILE", "--vault-password-file"),
 ];
 
-fn check_login_is_kept(context: &CommandContext) -> Result<(), CliFailure> {
-    match LOGIN_VARIABLES
-        .iter()
-        .find(|(name, _)| context.variable(name).is_some())
-    {
-        None => Ok(()),
-        Some((name, option)) => Err(CliFailure::new(
+/// A job has none of the environment in which it is set up.
+fn check_self_contained(
+    stores: &[Arc<dyn BackupStore>],
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let is_set = |name: &str| context.variable(name).is_some();
+    let refuse = |name: &str| {
+        CliFailure::new(
             ExitKind::Input,
             format!("a scheduled job won't have {name} from your environment"),
         )
-        .hint(format!(
-            "unset it, and run this command again with {option}"
-        ))),
+    };
+
+    let has_bucket = stores.iter().any(|store| store.name().starts_with("s3://"));
+    if has_bucket && let Some(name) = AWS.into_iter().find(|name| is_set(name)) {
+        return Err(refuse(name)
+.hint("put the keys in ~/.aws/credentials, and region, endpoint_url and ca_bundle in ~/.aws/config")
+.hint("then unset the AWS_* variables and run this command again"));
     }
+    if let Some((name, option)) = LOGIN_VARIABLES.into_iter().find(|(name, _)| is_set(name)) {
+        return Err(refuse(name).hint(format!(
+            "unset it, and run this command again with {option}"
+        )));
+    }
+    Ok(())
 }
 
 /// Files that every command reads by default: of these, those that are there.
