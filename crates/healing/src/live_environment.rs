@@ -77,6 +77,7 @@ impl LiveEnvironment {
                 host: inventory.has_host(name).then(|| name.clone()),
                 rule: rule(&record.rule)?,
                 node: None,
+                is_contested: false,
             })
         })
         .collect()

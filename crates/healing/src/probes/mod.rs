@@ -50,6 +50,8 @@ pub struct WatchedNode {
     pub host: Option<String>,
     pub rule: usize,
     pub node: Option<Node>,
+    /// It and another node claim the address of one host. Nothing is done to it, and an incident that it has stays.
+    pub is_contested: bool,
 }
 
 /// A host of the inventory, a node of Kubernetes, or both.
@@ -117,6 +119,7 @@ impl NodeProber {
                     continue;
                 };
                 watched.push(WatchedNode {
+                    is_contested: rule.hosts.is_some() && host.is_none(),
                     name,
                     host,
                     rule: index,
@@ -137,10 +140,18 @@ impl NodeProber {
             .inventory
             .select(pattern, None, UnknownNamePolicy::Fault);
         let selection = selection.map_err(|fault| StepFailure::new(fault.message))?;
-        let hosts = selection.hosts.iter().map(ToString::to_string);
-        Ok(hosts
-            .map(|host| (Some(host.clone()), node::find(&self.site, all, &host)))
-            .collect())
+        let mut found = Vec::new();
+        let mut contested = Vec::new();
+        for host in selection.hosts.iter().map(ToString::to_string) {
+            match node::list_candidates(&self.site, all, &host)[..] {
+                [] => found.push((Some(host), None)),
+                [only] => found.push((Some(host), Some(only))),
+                ref several => contested.extend(several.iter().map(|&node| (None, Some(node)))),
+            }
+        }
+        // Last, so that a node which also has a host of its own is watched with that.
+        found.extend(contested);
+        Ok(found)
     }
 
     async fn by_labels<'a>(
@@ -354,7 +365,11 @@ impl NodeProber {
                 Some(cordon) => CordonStatus::Others(cordon.by),
             },
             elsewhere: !self.is_responsible_for(&watched.name),
-            left_to: node.and_then(left_to),
+            left_to: if watched.is_contested {
+                Some("another node reports the address of its host too".to_owned())
+            } else {
+                node.and_then(left_to)
+            },
         }
     }
 }

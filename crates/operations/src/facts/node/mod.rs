@@ -133,17 +133,58 @@ pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
 }
 
 /// The node that a host of the inventory is: by its name, or by its address where nodes are called otherwise.
+///
+/// A kubelet writes its addresses itself, and its name it can't choose. So an address that two nodes claim belongs to neither.
 pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a Node> {
-    let named = |node: &&Node| name(node).eq_ignore_ascii_case(host);
-    nodes.iter().find(named).or_else(|| {
+    match list_candidates(site, nodes, host)[..] {
+        [only] => Some(only),
+        _ => None,
+    }
+}
+
+/// The node with the name of the host. Without one, the nodes that claim its address.
+pub fn list_candidates<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Vec<&'a Node> {
+    if let Some(named) = nodes
+        .iter()
+        .find(|node| name(node).eq_ignore_ascii_case(host))
+    {
+        return vec![named];
+    }
+
+    let address_of = |host: &str| {
         let own = site.addresses(host);
-        let address = own.in_cluster().unwrap_or_else(|| own.for_ssh().to_owned());
-        // A node writes its addresses itself: a sick one that claims this address must not get a healthy host repaired.
-        let claiming = nodes
-            .iter()
-            .filter(|node| addresses(node).any(|a| a == address));
-        claiming.min_by_key(|node| !kopsrun_cluster::kube::is_ready(node))
-    })
+        own.in_cluster().unwrap_or_else(|| own.for_ssh().to_owned())
+    };
+    let address = address_of(host);
+    // An inventory may list one machine twice. Otherwise a node with the name of another host is that host.
+    let is_other_host =
+        |node: &Node| site.inventory.has_host(name(node)) && address_of(name(node)) != address;
+    let claiming = nodes
+        .iter()
+        .filter(|node| addresses(node).any(|one| one == address));
+    claiming.filter(|node| !is_other_host(node)).collect()
+}
+
+/// For callers that would take a host without a node for one that needs no drain, or for none of the cluster.
+///
+/// # Errors
+/// Several nodes claim the address of the host.
+pub(crate) fn refuse_contested(
+    site: &ClusterSite,
+    nodes: &[Node],
+    host: &str,
+) -> Result<(), StepFailure> {
+    let candidates = list_candidates(site, nodes, host);
+    if candidates.len() < 2 {
+        return Ok(());
+    }
+    Err(StepFailure::new(format!(
+        "it is unknown which node {host} is: {} report its address",
+        list_some(candidates.into_iter().map(name))
+    ))
+    .hint(format!(
+        "give {host} the name of its node in the inventory, or delete the Node that is out of date"
+    )))
 }
 
 /// The nodes that [`find`] finds for no host of the inventory.
@@ -169,6 +210,7 @@ pub(crate) fn require_absent(
     nodes: &[Node],
     host: &str,
 ) -> Result<(), StepFailure> {
+    refuse_contested(site, nodes, host)?;
     let hosts = crate::engine::groups::planes_and_workers(site);
     if !hosts.iter().any(|one| one == host) || site.declared_addresses(host)?.has_cluster_address()
     {
@@ -285,6 +327,7 @@ pub fn require_node<'a>(
     nodes: &'a [Node],
     host: &str,
 ) -> Result<&'a Node, StepFailure> {
+    refuse_contested(site, nodes, host)?;
     find(site, nodes, host).ok_or_else(|| {
         let all: Vec<&str> = nodes.iter().map(name).collect();
         StepFailure::new(format!("there is no node {host}"))
@@ -348,4 +391,34 @@ pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
         })
     };
     look.await.unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+    use serde_json::json;
+
+    fn claim(name: &str, address: &str) -> Node {
+        let addresses = json!([{ "type": "InternalIP", "address": address }]);
+        let node = json!({ "metadata": { "name": name }, "status": { "addresses": addresses } });
+        serde_json::from_value(node).expect("a node")
+    }
+
+    #[test]
+    fn an_address_that_two_nodes_claim_belongs_to_neither() {
+        let site = &TestCluster::new().cx.site;
+        let nodes = [claim("liar", "10.0.0.5"), claim("honest", "10.0.0.5")];
+
+        assert_eq!(find(site, &nodes[1..], "node5").map(name), Some("honest"));
+        assert_eq!(find(site, &nodes, "node5"), None);
+        let refusal = require_absent(site, &nodes, "node5").expect_err("a refusal");
+        assert!(refusal.message.contains("liar"), "{refusal}");
+    }
+
+    #[test]
+    fn a_node_with_the_name_of_a_host_is_no_other_host() {
+        let site = &TestCluster::new().cx.site;
+        assert_eq!(find(site, &[claim("node4", "10.0.0.5")], "node5"), None);
+    }
 }

@@ -291,6 +291,9 @@ impl Operation for ConfigureOptions {
         lock_cluster(cx).await?;
         rotation::refuse_under_way(site).await?;
         let nodes = addresses::list_nodes(site, &kube).await?;
+        for host in &hosts {
+            node::refuse_contested(site, &nodes, host)?;
+        }
         hosts.retain(|host| node::find(site, &nodes, host).is_some());
         let mut drift = SettingsDrift::read(
             site,

@@ -207,6 +207,9 @@ async fn read_hosts(
     options: &PatchOptions,
     nodes: &[Node],
 ) -> Result<SystemChange, StepFailure> {
+    for host in &options.rolling.hosts {
+        node::refuse_contested(&cx.site, nodes, host)?;
+    }
     cx.progress("checking the hosts for updates".to_owned());
     let hosts =
         options.rolling.hosts.iter().filter(|host| {
