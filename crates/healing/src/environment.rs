@@ -22,7 +22,7 @@ pub struct NodeReading {
 #[derive(Debug, Clone)]
 pub struct ClusterReading {
     pub nodes: Vec<NodeReading>,
-    /// Incidents by node, as they are written on the nodes, or in the ledger where the node's object has gone.
+    /// Incidents by node, from the ledger.
     pub records: BTreeMap<String, NodeIncident>,
     pub fleet_state: FleetState,
     /// Another operation has the cluster, or somebody else works on the nodes.

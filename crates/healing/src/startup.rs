@@ -147,6 +147,7 @@ pub async fn start(
     let healing_store = HealingStateStore {
         kube: parts.kube,
         namespace: settings.namespace.clone(),
+        agent_of: parts.own.clone(),
     };
     let world = Arc::new(LiveEnvironment {
         prober: NodeProber::new(parts.site.clone(), Arc::clone(&settings), parts.own, alerts),

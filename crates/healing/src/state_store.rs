@@ -1,45 +1,61 @@
-//! Where healing writes down what it does: incidents on the nodes, everything else in one ConfigMap. Both are there for every
-//! daemon, and for people with kubectl.
+//! Where healing writes down what it does: one ConfigMap, for every daemon and for people with kubectl.
+//!
+//! An incident orders actions, so it is never read from a Node, whose annotations its kubelet can write. Root on a node has the token of
+//! that node's agent. So each agent has a key of its own in the ConfigMap, which says nothing about other nodes.
 
-use super::policy::{FleetState, HealingPause, IncidentPhase, NodeIncident};
+use super::policy::{FleetState, HealingPause, HostHistory, NodeIncident};
 use jiff::Timestamp;
-use kopsrun_cluster::kube::{ConfigMap, KubeClient, KubeError, Node, WriteResult};
+use kopsrun_cluster::kube::{
+    CORDON, ConfigMap, KubeClient, KubeError, Node, WriteResult, cordoned_by,
+};
 use kopsrun_operations::facts::node;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The annotation of a node that holds its incident.
-pub const ANNOTATION: &str = kopsrun_operations::facts::node::HEALING_STATE;
 /// How cordons of healing begin, in the words that kopsrun notes on a node.
 pub const MARK: &str = "healing";
 /// The ConfigMap, and the lease of the leader.
-pub const NAME: &str = "kopsrun-heal";
+pub const NAME: &str = node::HEALING_CONFIG_MAP;
 /// The lease of the daemons with `mode: plan`. They elect their own leader, so that none of them keeps the others from acting.
 pub const PLAN_LEASE: &str = "kopsrun-heal-plan";
-const KEY: &str = "ledger";
-/// Kubelets write their nodes all the time, and every write in between makes ours void.
+const KEY: &str = node::HEALING_KEY;
+/// The key of an agent is this, and the name of its node.
+pub(crate) const AGENT_KEY: &str = "node.";
+/// Agents and people write too, and every write in between makes ours void.
 const TRIES: usize = 8;
 
 #[derive(Clone)]
 pub struct HealingStateStore {
     pub kube: KubeClient,
     pub namespace: String,
+    /// The node whose agent uses the store. None: a daemon for all nodes, or a person.
+    pub agent_of: Option<String>,
 }
 
-/// What is written on a node. An unreadable one is none: it was written by a version that knew more, or by hand.
-pub fn record(node: &Node) -> Option<NodeIncident> {
-    let annotations = node.metadata.annotations.as_ref()?;
-    serde_json::from_str(annotations.get(ANNOTATION)?).ok()
+/// The part of [`FleetState`] that an agent may write.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct AgentState {
+    history: Option<HostHistory>,
+    held: Option<String>,
+    /// Only this agent waits for it.
+    storm: Option<Timestamp>,
+    /// The time of the last request of a person that is over. An agent can't remove the request itself.
+    answered: Option<Timestamp>,
 }
 
-/// Incidents by node. While a machine is replaced its node comes and goes, so the ledger has a copy.
+/// Incidents by node.
 pub fn records(all: &[Node], fleet_state: &FleetState) -> BTreeMap<String, NodeIncident> {
-    let copies = fleet_state.slots.iter();
-    let copies = copies.filter_map(|(name, slot)| Some((name.clone(), slot.record.clone()?)));
-    let written = all
+    let uids: BTreeMap<&str, &str> = all
         .iter()
-        .filter_map(|node| Some((node::name(node).to_owned(), record(node)?)));
-    copies.chain(written).collect()
+        .filter_map(|one| Some((node::name(one), one.metadata.uid.as_deref()?)))
+        .collect();
+    let incidents = fleet_state.slots.iter().filter_map(|(name, slot)| {
+        let incident = slot.find_incident(uids.get(name.as_str()).copied())?;
+        Some((name.clone(), incident.clone()))
+    });
+    incidents.collect()
 }
 
 /// Healing, as anybody can find it written down; the daemon needn't run.
@@ -59,12 +75,16 @@ pub struct HealingStatus {
 impl HealingStateStore {
     pub async fn fleet(&self) -> Result<HealingStatus, String> {
         let lease = self.kube.lease(&self.namespace, NAME);
-        let (fleet_state, all, lease) = tokio::join!(self.fleet_state(), self.kube.nodes(), lease);
-        let (fleet_state, all, lease) = (
-            fleet_state?,
-            all.map_err(store_error)?,
-            lease.map_err(store_error)?,
-        );
+        let map = self.kube.config_map(&self.namespace, NAME);
+        let (map, all, lease) =
+            tokio::try_join!(map, self.kube.nodes(), lease).map_err(store_error)?;
+        let mut fleet_state = read_with_agents(map.as_ref(), None)?;
+        let incidents = records(&all, &fleet_state);
+        // The key of an agent outlives its node.
+        fleet_state.held.retain(|name, _| {
+            incidents.contains_key(name) || all.iter().any(|one| node::name(one) == name)
+        });
+
         // A daemon that was killed stays in the Lease. The clocks may differ a little.
         let leader = lease.and_then(|lease| {
             let spec = lease.spec?;
@@ -74,16 +94,33 @@ impl HealingStateStore {
         });
         Ok(HealingStatus {
             leader: leader.filter(|name| !name.is_empty()),
-            incidents: records(&all, &fleet_state),
+            incidents,
             held: fleet_state.held,
             pauses: fleet_state.pauses,
             storm: fleet_state.storm,
         })
     }
 
+    /// Returns whether a daemon or an agent has left anything in this namespace.
+    pub async fn is_in_use(&self) -> Result<bool, String> {
+        let both = tokio::try_join!(
+            self.kube.config_map(&self.namespace, NAME),
+            self.kube.lease(&self.namespace, NAME)
+        );
+        let (map, lease) = both.map_err(store_error)?;
+        Ok(map.is_some() || lease.is_some())
+    }
+
     pub async fn fleet_state(&self) -> Result<FleetState, String> {
         let map = self.kube.config_map(&self.namespace, NAME).await;
-        read(map.map_err(store_error)?.as_ref())
+        self.read(map.map_err(store_error)?.as_ref())
+    }
+
+    fn read(&self, map: Option<&ConfigMap>) -> Result<FleetState, String> {
+        match &self.agent_of {
+            Some(own) => read_with_agents(map, Some(own)),
+            None => read_shared(map),
+        }
     }
 
     /// Change the ledger as it is now, whoever else changes it.
@@ -97,14 +134,26 @@ impl HealingStateStore {
                 .config_map(&self.namespace, NAME)
                 .await
                 .map_err(store_error)?;
-            let before = read(map.as_ref())?;
+            let before = self.read(map.as_ref())?;
             let mut fleet_state = before.clone();
             change(&mut fleet_state);
             if fleet_state == before {
                 return Ok(());
             }
-            let text = serde_json::to_string(&fleet_state).map_err(|error| error.to_string())?;
-            let data = BTreeMap::from([(KEY.to_owned(), text)]);
+
+            let (key, text) = match &self.agent_of {
+                Some(own) => {
+                    let state = AgentState::select(own, fleet_state, &read_shared(map.as_ref())?);
+                    (format!("{AGENT_KEY}{own}"), serde_json::to_string(&state))
+                }
+                None => (KEY.to_owned(), serde_json::to_string(&fleet_state)),
+            };
+            let mut data = map
+                .as_ref()
+                .and_then(|map| map.data.clone())
+                .unwrap_or_default();
+            data.insert(key, text.map_err(|error| error.to_string())?);
+
             let written = match map {
                 Some(mut map) => {
                     map.data = Some(data);
@@ -135,100 +184,140 @@ impl HealingStateStore {
         before: Option<&NodeIncident>,
         after: Option<&NodeIncident>,
     ) -> Result<bool, String> {
-        let text = after.map(serde_json::to_string).transpose();
-        let text = text.map_err(|error| error.to_string())?;
-        for _ in 0..TRIES {
-            let Some(node) = self.kube.node(name).await.map_err(store_error)? else {
-                return self.copy(name, before, after).await;
-            };
-            let there = record(&node);
-            if there.as_ref() == after {
-                self.drop_copy(name, after).await?;
-                return Ok(true);
-            }
-            // A new node under the old name has no note yet: the copy in the ledger speaks for it.
-            if there.as_ref() != before && !(there.is_none() && self.has_copy(name, before).await?)
-            {
-                return Ok(false);
-            }
-            let written = self.kube.annotate(&node, ANNOTATION, text.as_deref()).await;
-            if let WriteResult::Done(_) = written.map_err(store_error)? {
-                self.drop_copy(name, after).await?;
-                return Ok(true);
-            }
-        }
-        Err(format!(
-            "cannot update node {name}: too many write conflicts"
-        ))
-    }
+        let node = self.kube.node(name).await.map_err(store_error)?;
+        let uid = node.as_ref().and_then(|node| node.metadata.uid.as_deref());
+        let is_written = AtomicBool::new(false);
+        self.update(|fleet_state| {
+            is_written.store(
+                fleet_state.replace_incident(name, uid, before, after),
+                Ordering::Relaxed,
+            );
+        })
+        .await?;
 
-    /// The node's own note counts again. While a step goes on, the ledger keeps what its cloud has to remember.
-    async fn drop_copy(&self, name: &str, after: Option<&NodeIncident>) -> Result<(), String> {
-        let goes_on =
-            after.is_some_and(|record| matches!(record.phase, IncidentPhase::Acting { .. }));
-        // The cloud's controller may delete the old node at any moment, and the new one has no note.
-        let may_vanish = after.is_some_and(|record| record.replaced);
-        let change = |fleet_state: &mut FleetState| {
-            if after.is_none() {
-                // A person has asked for this incident, and not for the next.
-                fleet_state.requests.remove(name);
-            }
-            let Some(slot) = fleet_state.slots.get_mut(name) else {
-                return;
-            };
-            if goes_on && slot.ticket.is_some() {
-                slot.record = after.cloned();
-            } else {
-                (slot.record, slot.ticket) = (after.filter(|_| may_vanish).cloned(), None);
-            }
-        };
-        self.update(change).await
-    }
-
-    async fn has_copy(&self, name: &str, record: Option<&NodeIncident>) -> Result<bool, String> {
-        let fleet_state = self.fleet_state().await?;
-        let slot = fleet_state.slots.get(name);
-        Ok(record.is_some() && slot.and_then(|slot| slot.record.as_ref()) == record)
-    }
-
-    /// The record of a node that isn't there, in the ledger.
-    async fn copy(
-        &self,
-        name: &str,
-        before: Option<&NodeIncident>,
-        after: Option<&NodeIncident>,
-    ) -> Result<bool, String> {
-        let fleet_state = self.fleet_state().await?;
-        let slot = fleet_state.slots.get(name);
-        let there = slot.and_then(|slot| slot.record.as_ref());
-        if there == after {
-            return Ok(true);
+        // `kubectl uncordon` leaves our note of the cordon behind. It means nothing then, so a failure here doesn't count.
+        if let Some(node) = &node
+            && cordoned_by(node).is_none()
+            && node
+                .metadata
+                .annotations
+                .iter()
+                .any(|all| all.contains_key(CORDON))
+            && let Err(why) = self.kube.annotate(node, CORDON, None).await
+        {
+            tracing::debug!("{name} keeps the note of a cordon that has ended: {why}");
         }
-        if before.is_some() && there.is_some() && there != before {
-            return Ok(false);
-        }
-        let change = |fleet_state: &mut FleetState| {
-            let slot = fleet_state.slots.entry(name.to_owned()).or_default();
-            slot.record = after.cloned();
-            if after.is_none() {
-                slot.ticket = None;
-                fleet_state.requests.remove(name);
-            }
-        };
-        self.update(change).await.map(|()| true)
+        Ok(is_written.into_inner())
     }
 }
 
-fn read(map: Option<&ConfigMap>) -> Result<FleetState, String> {
+impl AgentState {
+    /// The part of `changed` that is about the node `own`.
+    fn select(own: &str, mut changed: FleetState, shared: &FleetState) -> Self {
+        let answered = match shared.requests.get(own) {
+            Some(request) if !changed.requests.contains_key(own) => Some(request.at),
+            _ => None,
+        };
+        Self {
+            history: changed.slots.remove(own),
+            held: changed.held.remove(own),
+            storm: changed.storm,
+            answered,
+        }
+    }
+}
+
+/// The ledger, with what each agent says about its own node. `own`: the node of the agent that reads.
+fn read_with_agents(map: Option<&ConfigMap>, own: Option<&str>) -> Result<FleetState, String> {
+    let mut fleet_state = read_shared(map)?;
+    for (key, text) in map.iter().flat_map(|map| map.data.iter().flatten()) {
+        // One agent's invalid text must not stop the others.
+        let (Some(name), Ok(agent)) = (
+            key.strip_prefix(AGENT_KEY),
+            serde_json::from_str::<AgentState>(text),
+        ) else {
+            continue;
+        };
+        fleet_state
+            .slots
+            .extend(agent.history.map(|history| (name.to_owned(), history)));
+
+        fleet_state
+            .requests
+            .retain(|node, request| node != name || Some(request.at) != agent.answered);
+        if own.is_none_or(|own| own == name) {
+            fleet_state.storm = fleet_state.storm.max(agent.storm);
+            fleet_state
+                .held
+                .extend(agent.held.map(|why| (name.to_owned(), why)));
+        }
+    }
+    Ok(fleet_state)
+}
+
+fn read_shared(map: Option<&ConfigMap>) -> Result<FleetState, String> {
     let text = map.and_then(|map| map.data.as_ref()?.get(KEY));
     let Some(text) = text else {
         return Ok(FleetState::default());
     };
     serde_json::from_str(text).map_err(|error| {
-        format!("the healing state in ConfigMap {NAME} is invalid: {error}; to reset it, delete the ConfigMap with kubectl")
+        format!("the healing state in ConfigMap {NAME} is invalid: {error}; to reset it, delete its key {KEY} with kubectl")
     })
 }
 
 fn store_error(error: KubeError) -> String {
     error.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    const AT: &str = "2026-12-01T10:00:00Z";
+
+    fn make_incident(phase: &Value) -> Value {
+        json!({ "rule": "all", "why": "", "since": AT, "phase": phase, "asked": true })
+    }
+
+    fn make_node(uid: &str) -> Node {
+        let forged = make_incident(&json!({ "is": "acting", "step": 0 })).to_string();
+        let metadata = json!({ "name": "node4", "uid": uid, "annotations": { "heal.kopsrun.io/state": forged } });
+        serde_json::from_value(json!({ "metadata": metadata })).expect("a node")
+    }
+
+    #[test]
+    fn an_incident_comes_only_from_the_ledger_and_ends_with_its_node() {
+        let mut state = FleetState::default();
+        assert!(records(&[make_node("1")], &state).is_empty());
+
+        let incident: NodeIncident =
+            serde_json::from_value(make_incident(&json!({ "is": "isolating" })))
+                .expect("an incident");
+        assert!(state.replace_incident("node4", Some("1"), None, Some(&incident)));
+        assert_eq!(records(&[make_node("1")], &state)["node4"], incident);
+        assert!(records(&[make_node("2")], &state).is_empty());
+        assert!(records(&[], &state).is_empty());
+
+        assert!(
+            !state.replace_incident("node4", Some("1"), None, None),
+            "another daemon has written"
+        );
+        assert!(state.replace_incident("node4", Some("1"), Some(&incident), None));
+        assert!(records(&[make_node("1")], &state).is_empty());
+    }
+
+    #[test]
+    fn an_agent_has_no_say_about_other_nodes() {
+        let request = json!({ "by": "ann", "at": AT, "force": true });
+        let forged = json!({ "storm": AT, "answered": AT, "wishes": { "node6": request }, "slots": { "node6": {} } });
+        let shared = json!({ "wishes": { "node4": request, "node5": request } });
+        let data =
+            json!({ KEY: shared.to_string(), "node.node4": forged.to_string(), "node.node7": "{" });
+        let map: ConfigMap = serde_json::from_value(json!({ "data": data })).expect("a ConfigMap");
+
+        let state = read_with_agents(Some(&map), Some("node5")).expect("a state");
+        assert!(state.requests.keys().eq(["node5"]));
+        assert!(state.slots.is_empty() && state.storm.is_none());
+    }
 }

@@ -83,6 +83,7 @@ impl ClusterCache {
         let healing_store = HealingStateStore {
             kube: kube.ok_or("the API server does not answer")?,
             namespace: self.namespace.clone(),
+            agent_of: None,
         };
         healing_store.fleet().await
     }

@@ -392,6 +392,7 @@ impl ClusterService {
         Ok(HealingStateStore {
             kube: kube.map_err(|why| ApiError::upstream(why.message))?,
             namespace: self.namespace.clone(),
+            agent_of: None,
         })
     }
 

@@ -103,6 +103,7 @@ fn change(
         let healing_store = HealingStateStore {
             kube: slow_hosts::with_notice(&site, context, kube(&site)).await??,
             namespace: fleet.namespace.clone(),
+            agent_of: None,
         };
         if let Some(node) = node {
             let all = healing_store
@@ -119,6 +120,13 @@ fn change(
             }
         }
         let failed = |why| CliFailure::new(ExitKind::Failed, why);
+        if !healing_store.is_in_use().await.map_err(failed)? {
+            let text = format!(
+                "healing has never run in the namespace {}; if its settings name another, add: --namespace",
+                fleet.namespace
+            );
+            crate::cli::warnings::show(&text, context);
+        }
         healing_store.update(change).await.map_err(failed)?;
         healing_store.fleet().await.map_err(failed)
     })
@@ -225,6 +233,7 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
         let healing_store = HealingStateStore {
             kube: slow_hosts::with_notice(&site, context, kube(&site)).await??,
             namespace: args.fleet.namespace.clone(),
+            agent_of: None,
         };
         let found = healing_store.fleet().await;
         found.map_err(|why| CliFailure::new(ExitKind::Failed, why))

@@ -33,8 +33,6 @@ impl ClusterCheck<'_> {
             if node["spec"]["unschedulable"] == true {
                 found.push(format!("{host} is cordoned"));
             }
-            // Healing remembers there for a day how often it has tried.
-            let text = text.replace("heal.kopsrun.io/state", "");
             for left in ["kopsrun.io/", "out-of-service", "uninitialized"] {
                 if let Some(at) = text.find(left) {
                     let rest: String = text[at..].chars().take(60).collect();

@@ -25,7 +25,7 @@ pub use k8s_openapi::api::coordination::v1::Lease;
 pub use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service};
 pub use kubeconfig::AdminCredentials;
 pub use node::{
-    NodeCordon, NodeTaint, cordoned_at, cordoned_by, is_on, is_ready, is_unreachable,
+    CORDON, NodeCordon, NodeTaint, cordoned_at, cordoned_by, is_on, is_ready, is_unreachable,
     kubelet_version, machine_id, ready, taints,
 };
 pub use optimistic_write::WriteResult;

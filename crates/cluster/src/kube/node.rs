@@ -13,7 +13,7 @@ use std::fmt;
 /// The field manager that the API server records for kopsrun's changes.
 pub(super) const MANAGER: &str = "kopsrun";
 /// The annotation that says who cordoned the node, and why.
-pub(super) const CORDON: &str = "kopsrun.io/cordoned";
+pub const CORDON: &str = "kopsrun.io/cordoned";
 
 /// A taint as people write it: `key=value:NoSchedule`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Node annotations that several programs may write concurrently.
 
-use super::node::{CORDON, MANAGER, cordoned_by};
+use super::node::MANAGER;
 use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
 use k8s_openapi::api::core::v1::Node;
@@ -24,15 +24,10 @@ impl KubeClient {
             field_manager: Some(MANAGER.to_owned()),
             ..PatchParams::default()
         };
-        let mut annotations = json!({ key: value });
-        // `kubectl uncordon` leaves our note of the cordon behind.
-        if cordoned_by(node).is_none() {
-            annotations[CORDON] = json!(null);
-        }
         // A new node of the same name has another version too.
         let patch = Patch::Merge(json!({ "metadata": {
             "resourceVersion": node.metadata.resource_version,
-            "annotations": annotations,
+            "annotations": { key: value },
         } }));
         let what = format!("annotate {name}");
         detect_conflict(self.call(&what, || api.patch(name, &params, &patch)).await)

@@ -1,6 +1,6 @@
-//! What is remembered of the whole fleet, and of hosts whose node objects come and go. One small object in the cluster.
+//! What is remembered of the whole fleet and of each host. One small object in the cluster.
 
-use super::incident::NodeIncident;
+use super::incident::{IncidentPhase, NodeIncident};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -41,9 +41,30 @@ pub struct HostHistory {
     /// What a cloud calls its work on the machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Value>,
+    /// The incident of the Node that has this name now. It ends with that object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incident: Option<BoundIncident>,
     /// The incident, while the node's object may vanish with its machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<NodeIncident>,
+}
+
+/// An incident of one Node object. A later Node of the same name has another UID.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BoundIncident {
+    pub uid: String,
+    pub record: NodeIncident,
+}
+
+impl HostHistory {
+    /// The incident of the Node with this UID, or else the one that has outlived its Node.
+    pub fn find_incident(&self, uid: Option<&str>) -> Option<&NodeIncident> {
+        let bound = self
+            .incident
+            .as_ref()
+            .filter(|bound| Some(bound.uid.as_str()) == uid);
+        bound.map(|bound| &bound.record).or(self.record.as_ref())
+    }
 }
 
 /// A person wants a node to be healed now.
@@ -132,6 +153,48 @@ impl FleetState {
         let slot = self.slots.entry(node.to_owned()).or_default();
         rule.clone_into(&mut slot.rule);
         slot.begun.push(now);
+    }
+
+    /// Changes the incident of a node from `before` to `after`. `uid`: of its Node, if there is one.
+    ///
+    /// Returns false, and changes nothing, if another daemon has written something else meanwhile.
+    pub fn replace_incident(
+        &mut self,
+        node: &str,
+        uid: Option<&str>,
+        before: Option<&NodeIncident>,
+        after: Option<&NodeIncident>,
+    ) -> bool {
+        let stored = self
+            .slots
+            .get(node)
+            .and_then(|slot| slot.find_incident(uid));
+        // The Node may have gone during the action, and its incident with it.
+        let has_vanished = uid.is_none() && stored.is_none();
+        if stored != before && stored != after && !has_vanished {
+            return false;
+        }
+
+        if after.is_none() {
+            // A person has asked for this incident, and not for the next.
+            self.requests.remove(node);
+        }
+        let slot = self.slots.entry(node.to_owned()).or_default();
+        slot.incident = uid.zip(after).map(|(uid, record)| BoundIncident {
+            uid: uid.to_owned(),
+            record: record.clone(),
+        });
+
+        let is_acting =
+            after.is_some_and(|record| matches!(record.phase, IncidentPhase::Acting { .. }));
+        if after.is_none() || uid.is_some() && !is_acting {
+            slot.ticket = None;
+        }
+        // A cloud that has an order, or has replaced the machine, may delete the old Node at any moment.
+        let outlives_node =
+            uid.is_none() || slot.ticket.is_some() || after.is_some_and(|record| record.replaced);
+        slot.record = if outlives_node { after.cloned() } else { None };
+        true
     }
 
     /// When an incident last began, anywhere. Whoever finds another time than he has judged by has missed something.

@@ -1,4 +1,4 @@
-//! What is remembered of an incident. It lies on the node, where everybody can see it and every daemon finds it.
+//! What is remembered of an incident, so that the next leader can resume it.
 
 use crate::settings::{RemedyStep, StepKind};
 use jiff::{SignedDuration, Timestamp};

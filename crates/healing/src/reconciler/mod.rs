@@ -301,11 +301,9 @@ impl<W: Environment> Reconciler<W> {
     async fn release(&mut self, view: &ClusterReading, now: Timestamp) {
         for (node, before) in &view.records {
             let is_watched = view.nodes.iter().any(|seen| seen.observation.node == *node);
-            // Daemons with rules of their own have a ledger of their own, too.
-            let is_ours = view.fleet_state.slots.contains_key(node)
-                && !self.running_actions.contains_key(node);
+            let is_running = self.running_actions.contains_key(node);
             let is_paused = view.fleet_state.pause_of(node, &before.rule, now).is_some();
-            if is_watched || !is_ours || is_paused || view.busy.is_some() {
+            if is_watched || is_running || is_paused || view.busy.is_some() {
                 continue;
             }
             let record = NodeIncident {

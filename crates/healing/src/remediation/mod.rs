@@ -304,8 +304,8 @@ impl Remediator {
         }
     }
 
-    /// `replace-node` deletes the node's object, on which the incident is written, and puts all taints on the new one that the old one
-    /// has. So the incident is copied into the ledger, and our taint goes before.
+    /// `replace-node` deletes the node's object, to which the incident is bound, and puts the taints of the old one on the new one.
+    /// So the incident is stored to outlive it, and our taint goes before.
     async fn reprovision(
         &self,
         sick_node: &RemediationTarget<'_>,

@@ -24,8 +24,9 @@ use kopsrun_runner::facts::FactCache;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The annotation in which healing keeps the incident of a node, as JSON.
-pub const HEALING_STATE: &str = "heal.kopsrun.io/state";
+/// The ConfigMap in which healing keeps its incidents, and the key of their JSON.
+pub const HEALING_CONFIG_MAP: &str = "kopsrun-heal";
+pub const HEALING_KEY: &str = "ledger";
 
 /// What a kubelet leaves. The machine ID alone says too little: images are copied together with it.
 const KUBELET_TRACES: [&str; 3] = [

@@ -37,7 +37,8 @@ pub(super) struct InheritedMarks {
 
 impl InheritedMarks {
     /// `node` must have its managed fields. `topology_keys`: the labels by which its storage drivers know where it is.
-    pub(super) fn from_node(node: &Node, topology_keys: &[&str]) -> Self {
+    /// `healing`: healing's ledger, or null.
+    pub(super) fn from_node(node: &Node, topology_keys: &[&str], healing: &Json) -> Self {
         let follows = |key: &str| match find_writer(node, "labels", key) {
             FieldWriter::Controller => false,
             FieldWriter::Kubelet | FieldWriter::Merged => {
@@ -53,17 +54,14 @@ impl InheritedMarks {
             .cloned()
             .collect();
         marks.labels.retain(|key, _| follows(key));
-        if let Some(isolation) = find_healing_taint(node) {
+        if let Some(isolation) = find_healing_taint(node, healing) {
             marks
                 .taints
                 .retain(|taint| taint.to_string().replace("=:", ":") != isolation);
         }
 
         let mut annotations = node.metadata.annotations.clone().unwrap_or_default();
-        annotations.retain(|key, _| {
-            key != node::HEALING_STATE
-                && !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix))
-        });
+        annotations.retain(|key, _| !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix)));
         let is_merged =
             |key: &&String| find_writer(node, "annotations", key) == FieldWriter::Merged;
         let of_unknown_writer = annotations.keys().filter(is_merged).cloned().collect();
@@ -131,14 +129,16 @@ impl InheritedMarks {
 
 /// The taint with which healing has isolated the node, as `key=value:Effect` or `key:Effect`. Taints have no writer of their own in the
 /// managed fields, but healing notes its own in the incident.
-fn find_healing_taint(node: &Node) -> Option<String> {
-    let incident = node
-        .metadata
-        .annotations
-        .as_ref()?
-        .get(node::HEALING_STATE)?;
-    let incident: Json = serde_json::from_str(incident).ok()?;
-    Some(incident["ours"]["taint"].as_str()?.replace("=:", ":"))
+fn find_healing_taint(node: &Node, healing: &Json) -> Option<String> {
+    let incident = &healing["slots"][node::name(node)]["incident"];
+    if incident["uid"].as_str() != node.metadata.uid.as_deref() {
+        return None;
+    }
+    Some(
+        incident["record"]["ours"]["taint"]
+            .as_str()?
+            .replace("=:", ":"),
+    )
 }
 
 #[cfg(test)]
@@ -157,13 +157,15 @@ mod tests {
     fn inherit() -> InheritedMarks {
         let node = json!({
             "metadata": {
+                "name": "node4",
+                "uid": "1",
                 "labels": {
                     "disk": "ssd", "pool": "a", "old": "1", "topology.kubernetes.io/zone": "zone-a",
                     "node.kubernetes.io/instance-type": "large", "csi.example.org/node": "node4",
                 },
                 "annotations": {
                     "projectcalico.org/ASNumber": "64512", "projectcalico.org/IPv4Address": "10.0.0.4/24", "flannel/mac": "x",
-                    "heal.kopsrun.io/state": r#"{"ours": {"taint": "unhealthy=:NoSchedule"}}"#,
+                    "heal.kopsrun.io/state": r#"{"ours": {"taint": "gpu=:NoSchedule"}}"#,
                 },
                 "managedFields": [
                     written_by("kubectl-label", "labels", &["disk"]),
@@ -171,15 +173,18 @@ mod tests {
                     written_by("cloud-controller-manager", "labels", &["topology.kubernetes.io/zone"]),
                     written_by("kubectl-annotate", "annotations", &["projectcalico.org/ASNumber", "projectcalico.org/IPv4Address"]),
                     written_by("flanneld", "annotations", &["flannel/mac"]),
-                    written_by("kopsrun", "annotations", &["heal.kopsrun.io/state"]),
+                    written_by("kubelet", "annotations", &["heal.kopsrun.io/state"]),
                 ],
             },
             "spec": { "unschedulable": true, "taints": [{ "key": "unhealthy", "effect": "NoSchedule" }, { "key": "gpu", "effect": "NoSchedule" }] },
             "status": { "addresses": [{ "type": "InternalIP", "address": "10.0.0.4" }] },
         });
+        let incident =
+            json!({ "uid": "1", "record": { "ours": { "taint": "unhealthy=:NoSchedule" } } });
         InheritedMarks::from_node(
             &serde_json::from_value(node).expect("a node"),
             &["csi.example.org/node"],
+            &json!({ "slots": { "node4": { "incident": incident } } }),
         )
     }
 
@@ -210,8 +215,11 @@ mod tests {
                 written_by("ancient-changes", "annotations", &["rack"]),
             ],
         }});
-        let inherited =
-            InheritedMarks::from_node(&serde_json::from_value(node).expect("a node"), &[]);
+        let inherited = InheritedMarks::from_node(
+            &serde_json::from_value(node).expect("a node"),
+            &[],
+            &Json::Null,
+        );
         assert!(inherited.marks.labels.keys().eq(["team"]));
         assert_eq!(inherited.of_unknown_writer, ["rack"]);
     }

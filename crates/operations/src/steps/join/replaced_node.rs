@@ -95,7 +95,11 @@ pub(crate) async fn state_before_replacement(
 async fn read_inherited(kube: &KubeClient, listed: &Node) -> Result<InheritedMarks, StepFailure> {
     let name = node::name(listed);
     let path = format!("/apis/storage.k8s.io/v1/csinodes/{name}");
-    let (whole, storage) = tokio::try_join!(kube.node(name), kube.object(&path))?;
+    // Whoever can write in another namespace may be a tenant.
+    let healing = kube.config_map("kube-system", node::HEALING_CONFIG_MAP);
+    let (whole, storage, healing) = tokio::try_join!(kube.node(name), kube.object(&path), healing)?;
+    let healing =
+        healing.and_then(|map| serde_json::from_str(map.data?.get(node::HEALING_KEY)?).ok());
 
     let storage = storage.unwrap_or_default();
     let keys = items(&storage["spec"]["drivers"]).flat_map(|driver| items(&driver["topologyKeys"]));
@@ -103,6 +107,7 @@ async fn read_inherited(kube: &KubeClient, listed: &Node) -> Result<InheritedMar
     Ok(InheritedMarks::from_node(
         whole.as_ref().unwrap_or(listed),
         &keys,
+        &healing.unwrap_or_default(),
     ))
 }
 
