@@ -115,7 +115,9 @@ impl LiveEnvironment {
 
     /// Who else works on the nodes.
     async fn concurrent_maintenance(&self) -> Option<String> {
-        match concurrent_maintenance::find_maintenance(&self.healing_store().kube, &[]).await {
+        match concurrent_maintenance::find_administrators_maintenance(&self.healing_store().kube)
+            .await
+        {
             Ok(others) if others.is_empty() => None,
             Ok(others) => Some(others.join("; ")),
             Err(why) => Some(format!(

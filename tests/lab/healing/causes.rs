@@ -19,6 +19,20 @@ rules:
   attempts: {max: 1}
 ";
 
+/// A DaemonSet without pods that holds kured's lock.
+const TENANT: &str = r#"
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: kured
+  annotations: {weave.works/kured-node-lock: '{"nodeID":"node6","created":"2026-01-01T00:00:00Z","TTL":0}'}
+spec:
+  selector: {matchLabels: {app: kured}}
+  template:
+    metadata: {labels: {app: kured}}
+    spec: {nodeSelector: {none: here}, containers: [{name: kured, image: lab/idle:1}]}
+"#;
+
 #[test]
 #[ignore = "make test-full"]
 fn each_cause_gets_its_own_remedy_or_a_message() {
@@ -48,6 +62,9 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
             .kubectl(&["get", "configmaps", "-n", "kube-system", "-o", "yaml"])
             .contains("wishes")
     });
+
+    // A tenant can't stop healing.
+    cluster.apply(TENANT);
 
     // The check fails on all three, for three reasons. The balancer on node4 still takes connections.
     lab.run(&["part", "node4", "node1"]);

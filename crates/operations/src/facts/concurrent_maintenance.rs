@@ -2,18 +2,26 @@
 
 use crate::engine::StepFailure;
 use crate::facts::node;
+use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{KubeClient, Node, cordoned_by, taints};
 use serde_json::Value;
 
 /// The lock of kured, which restarts machines: an annotation of its DaemonSet, for one machine or for several.
 const KURED: &str = "weave.works/kured-node-lock";
+/// Where its manifest and its chart usually put it.
+const KURED_LISTS: [&str; 2] = [
+    "/apis/apps/v1/namespaces/kube-system/daemonsets",
+    "/apis/apps/v1/namespaces/kured/daemonsets",
+];
 /// Cluster API's name for the machine that a node is.
 const MACHINE: &str = "cluster.x-k8s.io/machine";
 /// Cluster API is about to replace the nodes that have this taint.
 const OUTDATED: &str = "node.cluster.x-k8s.io/outdated-revision";
 
 /// A sentence for each who is at work now. Cordons and Cluster API's marks are sought on `nodes`.
+///
+/// A tenant or a kubelet may have written what it rests on. So the caller has to offer a way past, as [`refuse`] does.
 pub async fn find_maintenance(
     kube: &KubeClient,
     nodes: &[Node],
@@ -27,17 +35,34 @@ pub(crate) async fn find_maintenance_beside(
     nodes: &[Node],
     own: &str,
 ) -> Result<Vec<String>, StepFailure> {
+    let mut found = foreign_cordons(nodes.iter().filter(|one| node::name(one) != own));
+    found.extend(find_tools_at_work(kube, &["/apis/apps/v1/daemonsets"]).await?);
+    found.extend(managed_by_cluster_api(nodes));
+    Ok(found)
+}
+
+/// [`find_maintenance`] by objects that only an administrator can write, for a daemon that has nobody to ask.
+pub async fn find_administrators_maintenance(
+    kube: &KubeClient,
+) -> Result<Vec<String>, StepFailure> {
+    find_tools_at_work(kube, &KURED_LISTS).await
+}
+
+/// `daemon_set_lists`: the API paths in which kured is sought. Kubernetes' roles give a tenant no right to the other tools' kinds.
+async fn find_tools_at_work(
+    kube: &KubeClient,
+    daemon_set_lists: &[&str],
+) -> Result<Vec<String>, StepFailure> {
     let (sets, plans, machines) = tokio::try_join!(
-        kube.objects("/apis/apps/v1/daemonsets"),
+        try_join_all(daemon_set_lists.iter().map(|path| kube.objects(path))),
         kube.objects("/apis/upgrade.cattle.io/v1/plans"),
         kube.objects("/apis/cluster.x-k8s.io/v1beta1/machines"),
     )?;
     let now = Timestamp::now();
-    let mut found = foreign_cordons(nodes.iter().filter(|one| node::name(one) != own));
-    found.extend(sets.iter().flatten().flat_map(|set| restarts(set, now)));
+    let sets = sets.iter().flatten().flatten();
+    let mut found: Vec<String> = sets.flat_map(|set| restarts(set, now)).collect();
     found.extend(plans.iter().flatten().filter_map(upgrades));
     found.extend(machines.iter().flatten().filter_map(machine_deletion));
-    found.extend(managed_by_cluster_api(nodes));
     Ok(found)
 }
 
@@ -73,9 +98,11 @@ fn restarts(set: &Value, now: Timestamp) -> Vec<String> {
         _ => &[],
     };
     let held = locks.iter().filter(|lock| !is_over(lock, now));
+    let [namespace, name] =
+        ["namespace", "name"].map(|key| set["metadata"][key].as_str().unwrap_or_default());
     held.map(|lock| match lock["nodeID"].as_str() {
-        Some(node) => format!("kured is rebooting {node}"),
-        None => format!("kured holds its lock: {text}"),
+        Some(node) => format!("kured is rebooting {node}, says the DaemonSet {namespace}/{name}"),
+        None => format!("kured holds its lock on the DaemonSet {namespace}/{name}"),
     })
     .collect()
 }
@@ -140,8 +167,7 @@ mod tests {
     #[test]
     fn kured_is_at_work_while_its_lock_is_held() {
         let now: Timestamp = "2026-12-01T10:00:00Z".parse().expect("a time");
-        let set =
-            |lock: &Value| json!({ "metadata": { "annotations": { KURED: lock.to_string() } } });
+        let set = |lock: &Value| json!({ "metadata": { "namespace": "ops", "name": "kured", "annotations": { KURED: lock.to_string() } } });
         let lock = |node: &str, ttl: i64| json!({ "nodeID": node, "created": "2026-12-01T09:00:00Z", "TTL": ttl });
         let hour = 3_600_000_000_000;
         for (lock, expected) in [
@@ -154,6 +180,10 @@ mod tests {
             ),
             (json!({ "maxOwners": 2, "locks": null }), vec![]),
         ] {
+            let expected: Vec<String> = expected
+                .iter()
+                .map(|text| format!("{text}, says the DaemonSet ops/kured"))
+                .collect();
             assert_eq!(restarts(&set(&lock), now), expected, "{lock}");
         }
         assert!(restarts(&json!({ "metadata": {} }), now).is_empty());
