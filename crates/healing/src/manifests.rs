@@ -1,7 +1,8 @@
 //! The daemon as objects of Kubernetes, with no more rights than its settings need.
 
-use super::settings::{HealMode, HealSettings, RemedyKind};
-use super::state_store::NAME;
+use super::settings::{HealMode, HealSettings, ProbeKind, RemedyKind};
+use super::state_store::{AGENT_KEY, NAME};
+use kopsrun_cluster::kube::CORDON;
 use serde_json::{Value, json};
 
 /// How it is deployed.
@@ -18,65 +19,229 @@ pub struct DeploymentOptions {
 const SETTINGS: &str = "/etc/kopsrun";
 const STATE: &str = "/var/lib/kopsrun";
 
+/// The service account of agents. It has another name than the daemon's, whose roles may be in the same cluster.
+const AGENT: &str = "kopsrun-heal-agent";
+/// The name of a namespace that kopsrun may make, label and use alone begins with this.
+const OWN_NAMESPACE: &str = "kopsrun-";
+/// Pods in such a namespace can't take their node.
+pub const POD_SECURITY: (&str, &str) = ("pod-security.kubernetes.io/enforce", "restricted");
+/// In bytes. A ConfigMap holds 1 MiB, which one agent must not use up.
+const AGENT_STATE_LIMIT: usize = 8192;
+
+/// Root on any node has the token of an agent, and whoever can make a pod can read the Secrets of its namespace.
+pub fn needs_own_namespace(settings: &HealSettings, wanted: &DeploymentOptions) -> bool {
+    wanted.agent || settings.mode == HealMode::Act && checks_pods(settings)
+}
+
+/// # Errors
+/// [`needs_own_namespace`], and `namespace` of the settings may be shared with others. The text says what to set.
+pub fn check_namespace(settings: &HealSettings, wanted: &DeploymentOptions) -> Result<(), String> {
+    if !needs_own_namespace(settings, wanted) || settings.namespace.starts_with(OWN_NAMESPACE) {
+        return Ok(());
+    }
+    let subject = if wanted.agent {
+        "agents need"
+    } else {
+        "the check `pods` needs"
+    };
+    Err(format!(
+        "{subject} a namespace that nothing else uses, not {}: set `namespace` to a name that begins with {OWN_NAMESPACE}",
+        settings.namespace
+    ))
+}
+
+fn checks_pods(settings: &HealSettings) -> bool {
+    let mut checks = settings.rules.iter().flat_map(|rule| &rule.checks);
+    checks.any(|check| matches!(check.probe, ProbeKind::Pods { .. }))
+}
+
+fn account_name(wanted: &DeploymentOptions) -> &'static str {
+    if wanted.agent { AGENT } else { NAME }
+}
+
 /// All objects, in the order in which they are to be made.
 pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> {
     let namespace = &settings.namespace;
-    let meta = json!({ "name": NAME, "namespace": namespace, "labels": labels() });
-    let whole = json!({ "name": NAME, "labels": labels() });
-    let subject = json!([{ "kind": "ServiceAccount", "name": NAME, "namespace": namespace }]);
-    let role =
-        |kind: &str| json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": NAME });
+    let account = account_name(wanted);
+    let meta_of = |name: &str| json!({ "name": name, "namespace": namespace, "labels": labels() });
+    let meta = meta_of(account);
+    let whole = json!({ "name": account, "labels": labels() });
+    let subject = json!([{ "kind": "ServiceAccount", "name": account, "namespace": namespace }]);
+    let role = |kind: &str| json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": account });
     let rbac = "rbac.authorization.k8s.io/v1";
-    let mut objects = vec![
+
+    let mut objects = Vec::new();
+    if needs_own_namespace(settings, wanted) {
+        let metadata = json!({ "name": namespace, "labels": { POD_SECURITY.0: POD_SECURITY.1 } });
+        objects.push(json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata }));
+    }
+    if wanted.agent {
+        objects.extend(agent_policy(settings, &whole));
+        // An agent that could make a ConfigMap could make the one with the scripts of all agents.
+        objects.push(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": meta_of(NAME) }));
+    }
+    objects.extend([
         json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": meta }),
-        json!({ "apiVersion": rbac, "kind": "ClusterRole", "metadata": whole, "rules": cluster_rules(settings) }),
+        json!({ "apiVersion": rbac, "kind": "ClusterRole", "metadata": whole, "rules": cluster_rules(settings, wanted) }),
         json!({ "apiVersion": rbac, "kind": "ClusterRoleBinding", "metadata": whole, "roleRef": role("ClusterRole"), "subjects": subject }),
-        json!({ "apiVersion": rbac, "kind": "Role", "metadata": meta, "rules": own_rules(settings) }),
+        json!({ "apiVersion": rbac, "kind": "Role", "metadata": meta, "rules": own_rules(settings, wanted) }),
         json!({ "apiVersion": rbac, "kind": "RoleBinding", "metadata": meta, "roleRef": role("Role"), "subjects": subject }),
         // Whoever knows the URL of a receiver may write there.
-        json!({ "apiVersion": "v1", "kind": "Secret", "metadata": object_meta(&meta, "settings"), "stringData": { "heal.yml": wanted.settings } }),
-        workload(settings, wanted, &meta),
-    ];
-    if wanted.agent {
-        objects.splice(0..0, own_node_policy(&whole));
-    }
+        json!({ "apiVersion": "v1", "kind": "Secret", "metadata": meta_of(&format!("{NAME}-settings")), "stringData": { "heal.yml": wanted.settings } }),
+        workload(settings, wanted, &meta_of(NAME)),
+    ]);
     objects
 }
 
-/// RBAC can't bind a right to the pod's own node, and root on any node has an agent's token. Since Kubernetes 1.30 that token names its
-/// node: <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#additional-metadata-in-pod-bound-tokens>.
-fn own_node_policy(meta: &Value) -> [Value; 2] {
+/// RBAC can't bind a right to the pod's own node or to a field. Since Kubernetes 1.30 the token of a pod names its node:
+/// <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#additional-metadata-in-pod-bound-tokens>.
+/// With a token that names none, the expressions fail, and so does the request.
+fn agent_policy(settings: &HealSettings, meta: &Value) -> [Value; 2] {
     let api = "admissionregistration.k8s.io/v1";
-    let node = "authentication.kubernetes.io/node-name";
     let is_agent = format!(
-        "request.userInfo.username.startsWith('system:serviceaccount:') && request.userInfo.username.endsWith(':{NAME}') \
-         && has(request.userInfo.extra) && '{node}' in request.userInfo.extra"
+        "request.userInfo.username.startsWith('system:serviceaccount:') && request.userInfo.username.endsWith(':{AGENT}')"
     );
-    let nodes = json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE", "DELETE"], "resources": ["nodes"] });
+    let resources = json!({
+        "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE", "UPDATE", "DELETE"], "resources": ["nodes", "configmaps", "pods"],
+    });
+    let validations: Vec<Value> = list_agent_limits(settings)
+        .into_iter()
+        .map(|limit| json!({
+            "expression": format!("request.resource.resource != '{}' || ({})", limit.resource, limit.condition),
+            "message": format!("a healing agent may {}", limit.text),
+        }))
+        .collect();
     let spec = json!({
         "failurePolicy": "Fail",
-        "matchConstraints": { "resourceRules": [nodes] },
+        "matchConstraints": { "resourceRules": [resources] },
         "matchConditions": [{ "name": "is-agent", "expression": is_agent }],
-        "validations": [{
-            "expression": format!("oldObject.metadata.name in request.userInfo.extra['{node}']"),
-            "message": "a healing agent may change only its own node",
-        }],
+        "variables": [{ "name": "node", "expression": "request.userInfo.extra['authentication.kubernetes.io/node-name'][0]" }],
+        "validations": validations,
     });
-    let binding = json!({ "policyName": NAME, "validationActions": ["Deny"] });
+    let binding = json!({ "policyName": AGENT, "validationActions": ["Deny"] });
     [
         json!({ "apiVersion": api, "kind": "ValidatingAdmissionPolicy", "metadata": meta, "spec": spec }),
         json!({ "apiVersion": api, "kind": "ValidatingAdmissionPolicyBinding", "metadata": meta, "spec": binding }),
     ]
 }
 
-fn labels() -> Value {
-    json!({ "app.kubernetes.io/name": NAME })
+/// The pod of a request, in CEL.
+const POD: &str = "(request.operation == 'DELETE' ? oldObject : object)";
+/// Conditions in CEL for a new pod. A kubelet can read the Secrets and tokens that its pods name.
+const NAMES_NOTHING: [&str; 5] = [
+    "object.spec.serviceAccountName == 'default'",
+    "!has(object.spec.volumes)",
+    "!has(object.spec.imagePullSecrets)",
+    "!has(object.spec.initContainers)",
+    "object.spec.containers.all(c, !has(c.env) && !has(c.envFrom))",
+];
+
+/// A condition in CEL that each write of an agent to a resource has to meet.
+struct AgentLimit {
+    resource: &'static str,
+    condition: String,
+    /// It follows "a healing agent may".
+    text: &'static str,
 }
 
-fn object_meta(meta: &Value, part: &str) -> Value {
-    let mut meta = meta.clone();
-    meta["name"] = format!("{NAME}-{part}").into();
-    meta
+fn list_agent_limits(settings: &HealSettings) -> Vec<AgentLimit> {
+    let isolations = settings
+        .rules
+        .iter()
+        .filter_map(|rule| rule.isolate.as_ref());
+    let own_taints: Vec<&str> = isolations
+        .filter_map(|one| one.taint.as_ref()?.split(['=', ':']).next())
+        .collect();
+    let other_taints = format!(
+        "spec.?taints.orValue([]).filter(t, !(t.key in {})).map(t, t.key + '=' + t.?value.orValue('') + ':' + t.effect)",
+        json!(own_taints)
+    );
+    let own_key = format!("'{AGENT_KEY}' + variables.node");
+    let own_annotations = json!([CORDON, crate::remediation::COMPAT]).to_string();
+
+    let limit = |resource, condition, text| AgentLimit {
+        resource,
+        condition,
+        text,
+    };
+    vec![
+        limit(
+            "nodes",
+            "oldObject.metadata.name == variables.node".to_owned(),
+            "change only its own node",
+        ),
+        limit(
+            "nodes",
+            [
+                keeps("metadata.?labels.orValue({})"),
+                keeps_other_keys("metadata.?annotations", &own_annotations),
+                keeps(&other_taints),
+                keeps("spec.?providerID"),
+                keeps("spec.?podCIDRs"),
+            ]
+            .join(" && "),
+            "change only the cordon of its node, and the taints of its rules",
+        ),
+        limit(
+            "configmaps",
+            [
+                keeps_other_keys("?data", &format!("[{own_key}]")),
+                format!("size(object.?data[?({own_key})].orValue('')) <= {AGENT_STATE_LIMIT}"),
+                keeps("metadata.?labels"),
+                keeps("metadata.?annotations"),
+                keeps("?binaryData"),
+                keeps("?immutable"),
+            ]
+            .join(" && "),
+            "write only the state of its own node",
+        ),
+        limit(
+            "pods",
+            format!("{POD}.spec.nodeName == variables.node"),
+            "have pods only on its own node",
+        ),
+        limit(
+            "pods",
+            format!(
+                "request.operation == 'DELETE' || {}",
+                NAMES_NOTHING.join(" && ")
+            ),
+            "create only a pod that names no account, Secret or volume",
+        ),
+    ]
+    .into_iter()
+    .chain(["nodes", "configmaps"].map(|resource| {
+        let condition = format!(
+            "{} && {}",
+            keeps("metadata.?ownerReferences"),
+            keeps("metadata.?finalizers")
+        );
+        limit(resource, condition, "not change owners and finalizers")
+    }))
+    .collect()
+}
+
+/// A condition in CEL: this part of the object stays as it is.
+fn keeps(path: &str) -> String {
+    format!("object.{path} == oldObject.{path}")
+}
+
+/// The same for an optional map, apart from the keys in the CEL list `free`.
+fn keeps_other_keys(path: &str, free: &str) -> String {
+    let is_in = |one: &str, other: &str| {
+        format!(
+            "{one}.{path}.orValue({{}}).all(k, k in {free} || {one}.{path}[?k] == {other}.{path}[?k])"
+        )
+    };
+    format!(
+        "{} && {}",
+        is_in("object", "oldObject"),
+        is_in("oldObject", "object")
+    )
+}
+
+fn labels() -> Value {
+    json!({ "app.kubernetes.io/name": NAME })
 }
 
 fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
@@ -84,7 +249,7 @@ fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
 }
 
 /// What the settings need of nodes and pods, and nothing else.
-fn cluster_rules(settings: &HealSettings) -> Vec<Value> {
+fn cluster_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> {
     let acts = settings.mode == HealMode::Act;
     let rules = || settings.rules.iter();
     let drains = rules().any(|r| r.isolate.as_ref().is_some_and(|i| i.drain.is_some()));
@@ -95,7 +260,7 @@ fn cluster_rules(settings: &HealSettings) -> Vec<Value> {
     if acts {
         nodes.push("patch");
     }
-    if acts && replaces {
+    if acts && replaces && !wanted.agent {
         nodes.push("delete");
     }
     let mut all = vec![
@@ -106,10 +271,7 @@ fn cluster_rules(settings: &HealSettings) -> Vec<Value> {
         rule("upgrade.cattle.io", &["plans"], &["list"]),
         rule("cluster.x-k8s.io", &["machines"], &["list"]),
     ];
-    let reads_pods = rules()
-        .flat_map(|rule| &rule.checks)
-        .any(|check| matches!(check.probe, crate::settings::ProbeKind::Pods { .. }));
-    if acts && drains || reads_pods {
+    if acts && drains || checks_pods(settings) {
         all.push(rule("", &["pods"], &["get", "list"]));
     }
     if acts && drains {
@@ -122,8 +284,8 @@ fn cluster_rules(settings: &HealSettings) -> Vec<Value> {
     all
 }
 
-/// Its lease and its ledger. Kubernetes can't bind the right to create to a name.
-fn own_rules(settings: &HealSettings) -> Vec<Value> {
+/// Its lease, its ledger and its test pods. Kubernetes can't bind the right to create to a name.
+fn own_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> {
     let one = |group: &str, resource: &str, name: &str| {
         let mut own = rule(group, &[resource], &["get", "update"]);
         own["resourceNames"] = json!([name]);
@@ -134,11 +296,17 @@ fn own_rules(settings: &HealSettings) -> Vec<Value> {
     } else {
         crate::state_store::PLAN_LEASE
     };
-    [
-        one("coordination.k8s.io", "leases", lease),
-        one("", "configmaps", NAME),
-    ]
-    .concat()
+    let [update_state, create_state] = one("", "configmaps", NAME);
+
+    let mut rules = vec![update_state];
+    if !wanted.agent {
+        rules.push(create_state);
+        rules.extend(one("coordination.k8s.io", "leases", lease));
+    }
+    if settings.mode == HealMode::Act && checks_pods(settings) {
+        rules.push(rule("", &["pods"], &["create", "delete"]));
+    }
+    rules
 }
 
 fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -> Value {
@@ -183,7 +351,7 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
         container["livenessProbe"] = probe;
     }
     let mut pod = json!({
-        "serviceAccountName": NAME,
+        "serviceAccountName": account_name(wanted),
         "priorityClassName": "system-cluster-critical",
         "securityContext": {
             "runAsNonRoot": true,
@@ -242,6 +410,8 @@ pub fn chart(
         "description": "Watches nodes and heals them", "type": "application",
     });
     let mut objects = manifests(settings, &wanted);
+    // Helm needs the namespace before it installs anything.
+    objects.retain(|object| object["kind"] != "Namespace");
     for object in &mut objects {
         // As it is written, it would lose its lines between the quotes of the template.
         let text = object.as_object_mut().and_then(|o| o.remove("stringData"));
@@ -269,7 +439,7 @@ mod tests {
         ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
     };
     use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
-    use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
+    use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Secret, ServiceAccount};
     use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
     use serde::de::DeserializeOwned;
 
@@ -310,6 +480,8 @@ mod tests {
                     "Role" => fits::<Role>(object),
                     "RoleBinding" => fits::<RoleBinding>(object),
                     "Secret" => fits::<Secret>(object),
+                    "ConfigMap" => fits::<ConfigMap>(object),
+                    "Namespace" => fits::<Namespace>(object),
                     "DaemonSet" => fits::<DaemonSet>(object),
                     "Deployment" => fits::<Deployment>(object),
                     "ValidatingAdmissionPolicy" => fits::<ValidatingAdmissionPolicy>(object),
@@ -319,7 +491,7 @@ mod tests {
                     other => panic!("{other} isn't checked"),
                 }
             }
-            assert_eq!(objects.len(), if agent { 9 } else { 7 });
+            assert_eq!(objects.len(), if agent { 11 } else { 7 });
             // Only what stays on a control-plane node gets the tokens of clouds.
             let pod = &objects[objects.len() - 1]["spec"]["template"]["spec"];
             assert_eq!(pod["containers"][0]["envFrom"].is_null(), agent);
@@ -346,7 +518,7 @@ mod tests {
                     .as_array()
                     .is_some_and(|all| all.iter().any(|one| one == value))
             };
-            let rules = cluster_rules(settings);
+            let rules = cluster_rules(settings, &wanted(false));
             rules
                 .iter()
                 .any(|r| has(r, "resources", resource) && has(r, "verbs", verb))

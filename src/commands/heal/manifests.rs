@@ -3,7 +3,9 @@
 use super::daemon::read;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::healing::manifests::{DeploymentOptions, chart, manifests};
+use crate::healing::manifests::{
+    DeploymentOptions, POD_SECURITY, chart, check_namespace, manifests, needs_own_namespace,
+};
 use crate::language::value::Value;
 use crate::language::yaml::to_nice_yaml;
 use clap::Args;
@@ -39,6 +41,9 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
         agent: args.agent,
         settings: text,
     };
+    check_namespace(&settings, &wanted).map_err(|why| {
+        CliFailure::new(ExitKind::Input, format!("{}: {why}", args.config.display()))
+    })?;
     let yaml = |objects: &[serde_json::Value]| -> Result<String, CliFailure> {
         let mut text = Vec::new();
         for object in objects {
@@ -67,6 +72,13 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
         written.map_err(|error| {
             CliFailure::new(ExitKind::Input, format!("{}: {error}", path.display()))
         })?;
+    }
+    if needs_own_namespace(&settings, &wanted) {
+        let (key, value) = POD_SECURITY;
+        context.print(&format!(
+            "first make its namespace: kubectl create namespace {0} && kubectl label namespace {0} {key}={value}\n",
+            settings.namespace
+        ))?;
     }
     context.print(&format!(
         "wrote the chart to {0}; install it: helm install kopsrun-heal {0} -n {1}\n",

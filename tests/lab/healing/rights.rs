@@ -8,6 +8,7 @@ use std::path::Path;
 
 const SETTINGS: &str = r#"
 mode: act
+namespace: kopsrun-agents
 every: 1s
 brake: {sick: 2, cooldown: 1s, per_hour: 50}
 rules:
@@ -15,7 +16,7 @@ rules:
   nodes: kubernetes.io/hostname
   grace: 0s
   healthy_for: 1s
-  checks: [{kind: script, run: /usr/local/bin/service-check, fail_after: 2}]
+  checks: [{kind: script, run: /usr/local/bin/service-check, fail_after: 2}, {kind: pods, stuck: 10m}]
   isolate: {taint: "nodeServiceCheckFailed=true:NoSchedule", drain: {deadline: 60s}}
   attempts: {max: 9, backoff: 1s}
 "#;
@@ -39,12 +40,12 @@ pub fn an_agent_needs_no_more_than_its_manifests_give(cluster: &KubeCluster) {
     let rendered =
         finish(
             lab.inside(&helm)
-                .args(["template", "heal", "chart", "-n", "kube-system"]),
+                .args(["template", "heal", "chart", "-n", "kopsrun-agents"]),
         );
     let rendered = lab.write("chart.yml", &rendered.says(0, &["kind: DaemonSet"]).stdout);
     let rendered = rendered.to_str().expect("a path");
-    cluster.kubectl(&["apply", "--dry-run=server", "-f", rendered]);
     cluster.apply(&lab.bare(&manifests).says(0, &["kind: DaemonSet"]).stdout);
+    cluster.kubectl(&["apply", "--dry-run=server", "-f", rendered]);
 
     let program = Path::new(env!("CARGO_BIN_EXE_kopsrun"));
     for file in [program, &program.with_file_name("kopsrun-agent-x86_64")] {
@@ -67,26 +68,106 @@ pub fn an_agent_needs_no_more_than_its_manifests_give(cluster: &KubeCluster) {
     });
     let said = lab.sh("node4", "systemctl stop agent; journalctl -u agent -o cat");
     assert!(!said.contains("forbidden"), "{said}");
+    an_agents_token_reaches_no_further(cluster);
+    cluster.kubectl(&[
+        "delete",
+        "daemonset",
+        "kopsrun-heal",
+        "-n",
+        "kopsrun-agents",
+    ]);
+}
+
+/// Root on node4 has the token of its agent.
+fn an_agents_token_reaches_no_further(cluster: &KubeCluster) {
     let token = token_of_node4(cluster);
-    let patch = |node: &str| {
+    let send = |method: &str, path: &str, body: &str| {
+        let kind = if method == "PATCH" {
+            "merge-patch+json"
+        } else {
+            "json"
+        };
         let curl = format!(
-            "curl -sk -X PATCH -H 'Authorization: Bearer {token}' -H 'Content-Type: application/merge-patch+json' \
-             -d '{{\"spec\": {{\"unschedulable\": true}}}}' https://127.0.0.1:6443/api/v1/nodes/{node}?dryRun=All"
+            "curl -sk -X {method} -H 'Authorization: Bearer {token}' -H 'Content-Type: application/{kind}' \
+             -d '{body}' https://127.0.0.1:6443/api/v1/{path}?dryRun=All"
         );
-        lab.sh("node1", &curl)
+        cluster.0.sh("node1", &curl)
     };
-    assert!(patch("node4").contains("\"unschedulable\""));
-    let refused = patch("node1");
-    assert!(
-        refused.contains("may change only its own node"),
-        "{refused}"
-    );
-    cluster.kubectl(&["delete", "daemonset", "kopsrun-heal", "-n", "kube-system"]);
+    let cordon = r#"{"spec": {"unschedulable": true}}"#;
+    let allowed = send("PATCH", "nodes/node4", cordon);
+    assert!(allowed.contains("\"unschedulable\""), "{allowed}");
+    let refused = send("PATCH", "nodes/node1", cordon);
+    assert!(refused.contains("only its own node"), "{refused}");
+
+    cluster.kubectl(&["taint", "node", "node4", "quarantine:PreferNoSchedule"]);
+    for change in [
+        r#"{"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}}"#,
+        r#"{"metadata": {"annotations": {"a": "b"}}}"#,
+        r#"{"metadata": {"finalizers": ["example.org/stay"]}}"#,
+        r#"{"spec": {"taints": null}}"#,
+    ] {
+        let refused = send("PATCH", "nodes/node4", change);
+        assert!(
+            refused.contains("a healing agent may"),
+            "{change}: {refused}"
+        );
+    }
+    cluster.kubectl(&["taint", "node", "node4", "quarantine-"]);
+
+    let maps = "namespaces/kopsrun-agents/configmaps";
+    let state = format!("{maps}/kopsrun-heal");
+    let stored = cluster.kubectl(&[
+        "get",
+        "configmap",
+        "kopsrun-heal",
+        "-n",
+        "kopsrun-agents",
+        "-o=json",
+    ]);
+    for (key, answer) in [
+        ("node.node4", "forged"),
+        ("node.node5", "only the state of its own node"),
+        ("ledger", "only the state of its own node"),
+    ] {
+        let mut map: serde_json::Value = serde_json::from_str(&stored).expect("JSON");
+        map["data"][key] = "forged".into();
+        let answered = send("PUT", &state, &map.to_string());
+        assert!(answered.contains(answer), "{key}: {answered}");
+    }
+
+    for (node, account, answer) in [
+        ("node4", "default", "Pending"),
+        ("node1", "default", "pods only on its own node"),
+        ("node4", "kopsrun-heal-agent", "names no account"),
+    ] {
+        let limits = serde_json::json!({
+            "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" },
+            "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] },
+        });
+        let pod = serde_json::json!({ "metadata": { "name": "a" }, "spec": {
+                "nodeName": node, "serviceAccountName": account, "automountServiceAccountToken": false,
+                "containers": [{ "name": "a", "image": "a", "securityContext": limits }],
+            } });
+        let answered = send("POST", "namespaces/kopsrun-agents/pods", &pod.to_string());
+        assert!(answered.contains(answer), "{node}, {account}: {answered}");
+    }
+
+    let scripts = r#"{"metadata": {"name": "kopsrun-heal-scripts"}}"#;
+    for (method, path, body) in [
+        ("POST", maps, scripts),
+        ("DELETE", &state, "{}"),
+        ("DELETE", "nodes/node4", "{}"),
+        ("GET", "namespaces/kopsrun-agents/secrets", ""),
+        ("GET", "namespaces/kube-system/configmaps/kopsrun-heal", ""),
+    ] {
+        let refused = send(method, path, body);
+        assert!(refused.contains("Forbidden"), "{method} {path}: {refused}");
+    }
 }
 
 /// It names its node, as the token of a pod does.
 fn token_of_node4(cluster: &KubeCluster) -> String {
-    let create = "create token kopsrun-heal -n kube-system --bound-object-kind=Node --bound-object-name=node4";
+    let create = "create token kopsrun-heal-agent -n kopsrun-agents --bound-object-kind=Node --bound-object-name=node4";
     let token = cluster.kubectl(&Vec::from_iter(create.split(' ')));
     token.trim().to_owned()
 }

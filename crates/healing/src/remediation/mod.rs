@@ -45,7 +45,7 @@ const DOWN: Duration = Duration::from_secs(90);
 const SHORT: Duration = Duration::from_mins(6);
 const PROCESS: SignedDuration = SignedDuration::from_hours(3);
 /// What the node service checker notes on a node that it has drained.
-const COMPAT: &str = "node-svc-checker-drain-state";
+pub(crate) const COMPAT: &str = "node-svc-checker-drain-state";
 
 pub struct Remediator {
     pub site: ClusterSite,
