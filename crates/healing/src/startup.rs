@@ -149,8 +149,15 @@ pub async fn start(
         namespace: settings.namespace.clone(),
         agent_of: parts.own.clone(),
     };
+    let may_change_cluster = settings.mode == HealMode::Act && !parts.plan_only;
     let world = Arc::new(LiveEnvironment {
-        prober: NodeProber::new(parts.site.clone(), Arc::clone(&settings), parts.own, alerts),
+        prober: NodeProber::new(
+            parts.site.clone(),
+            Arc::clone(&settings),
+            parts.own,
+            alerts,
+            may_change_cluster,
+        ),
         remediator: Remediator {
             clouds: clouds(&settings, &parts.tokens).await?,
             site: parts.site,

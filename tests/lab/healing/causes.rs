@@ -91,6 +91,20 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     inbox.wait_for("node4: the node is running but cannot reach the API server");
     inbox.wait_for("node5: the node is healthy again");
 
+    // A tenant's pods wait for a Secret that doesn't exist. The node is fine.
+    let waiting = r#"--overrides={"spec":{"nodeName":"node6","volumes":[{"name":"s","secret":{"secretName":"none"}}],"containers":[{"name":"a","image":"lab/idle:1","volumeMounts":[{"name":"s","mountPath":"/s"}]}]}}"#;
+    for pod in ["c", "d"] {
+        cluster.kubectl(&["run", pod, "--image=lab/idle:1", waiting]);
+    }
+    cluster.until("a test pod has got its sandbox", || {
+        cluster
+            .kubectl(&["get", "events", "-n", "kube-system"])
+            .contains("kopsrun/none")
+    });
+    let status = lab.succeed(&["heal", "status"]).text();
+    assert!(!status.contains("a check fails"), "{status}");
+    cluster.kubectl(&["delete", "pod", "c", "d", "--force"]);
+
     // Ready, and no pod gets a network. Its one attempt is used up.
     lab.sh("node6", "mv /opt/cni/bin/host-local /root");
     for pod in ["a", "b"] {

@@ -64,6 +64,7 @@ pub struct NodeProber {
     own: Option<String>,
     pub alerts: FiringAlerts,
     web: http::HttpProber,
+    pods: stuck_pods::PodStartProber,
     silent: silent_hosts::SilentHosts,
     /// When a check of a node had its last turn.
     turns: Mutex<BTreeMap<(String, usize), Instant>>,
@@ -75,8 +76,12 @@ impl NodeProber {
         settings: Arc<HealSettings>,
         own: Option<String>,
         alerts: FiringAlerts,
+        may_start_pods: bool,
     ) -> Self {
         Self {
+            pods: stuck_pods::PodStartProber::new(
+                may_start_pods.then(|| settings.namespace.clone()),
+            ),
             site,
             settings,
             own,
@@ -262,7 +267,7 @@ impl NodeProber {
                         of_condition(watched.node.as_ref(), condition, is, not)
                     }
                     ProbeKind::Pods { stuck } => {
-                        (stuck_pods::probe(kube, &watched.name, *stuck).await, None)
+                        (self.pods.probe(kube, &watched.name, *stuck).await, None)
                     }
                     ProbeKind::Etcd {} => (of_member(member), None),
                     ProbeKind::Http { .. } | ProbeKind::Tcp { .. } => {
