@@ -1,8 +1,8 @@
 //! How the same file differs on two nodes, apart from what each has of its own. Pure.
 
-use super::machine_identity::has_provider_id;
 use crate::facts::configuration::pod::REVISION;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
+use constcat::concat;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 
 /// What each of the two has, in words that are safe to print. None: they are alike. `names` leads from the first node to the second.
@@ -22,16 +22,17 @@ pub(crate) fn compare_contents(
         let is_authority = |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
         return opaque.filter(|_| is_authority(here) || is_authority(there));
     }
-    let (left, right) = (
-        split_settings(text, &names.from),
-        split_settings(other, &names.to),
-    );
-    let is_same = |one: &NumberedSetting, two: &NumberedSetting| {
-        one.1 == two.1 || names.name(&one.1) == two.1
-    };
-    if left.len() == right.len() && left.iter().zip(&right).all(|(one, two)| is_same(one, two)) {
+    let exact = [
+        list_significant_parts(text, &names.from),
+        list_significant_parts(other, &names.to),
+    ];
+    let is_same = |(one, two): (&String, &String)| one == two || names.name(one) == *two;
+    if exact[0].len() == exact[1].len() && exact[0].iter().zip(&exact[1]).all(is_same) {
         return None;
     }
+
+    let left = split_settings(text, &names.from);
+    let right = split_settings(other, &names.to);
     // A host may send a megabyte of lines.
     let only_left = Vec::from_iter(left.iter().take(500).filter(|one| {
         let renamed = names.name(&one.1);
@@ -56,58 +57,148 @@ pub(crate) fn compare_contents(
     }))
 }
 
+/// All bytes of a file that any parser may give a meaning to, cut before each flag and after each line.
+///
+/// A new node gets the template's file as it is. So what is left out here is taken on the word of one node, and has to be harmless to
+/// systemd, a shell, YAML and TOML alike: a plain comment between two statements, and plain values that each node has of its own.
+fn list_significant_parts(text: &str, own: &NodeNames) -> Vec<String> {
+    let mut parts = Vec::new();
+    let mut open_quote = None;
+    let mut is_continued = false;
+    let mut is_in_metadata = false;
+    for line in text.split('\n') {
+        if !line.starts_with(' ') {
+            is_in_metadata = line == "metadata:";
+        }
+        let is_ignored = is_plain_comment(line) || is_in_metadata && is_revision(line);
+        if open_quote.is_none() && !is_continued && is_ignored {
+            continue;
+        }
+        if open_quote.is_some() || is_continued || !line.trim_start().starts_with('#') {
+            open_quote = find_open_quote(line, open_quote);
+        }
+        is_continued = line.ends_with('\\');
+
+        let line = remove_default_flags(line, own);
+        let cuts = line.match_indices(" --").map(|(at, _)| at + 1);
+        let mut start = 0;
+        for end in cuts.chain([line.len()]) {
+            parts.push(hide_own_value(&line[start..end]));
+            start = end;
+        }
+        parts.push("\n".to_owned());
+    }
+    parts
+}
+
+/// An empty line, or a comment of plain characters.
+fn is_plain_comment(line: &str) -> bool {
+    let is_plain = |text: &str| {
+        text.chars()
+            .all(|c| c.is_ascii_alphanumeric() || " .,:/_+-@()".contains(c))
+    };
+    let content = line.trim_start_matches(' ');
+    content.is_empty() || content.strip_prefix("# ").is_some_and(is_plain)
+}
+
+/// kopsrun restarts a static pod by an annotation, which may be the only one that it has.
+fn is_revision(line: &str) -> bool {
+    let value = line.strip_prefix(concat!("    ", REVISION, ": "));
+    let is_hash = |value: &str| {
+        value
+            .trim_matches(['"', '\''])
+            .chars()
+            .all(|c| c.is_ascii_hexdigit())
+    };
+    line == "  annotations:" || value.is_some_and(is_hash) && find_open_quote(line, None).is_none()
+}
+
+/// The quotation mark that is open at the end of the line. `open`: the one that is at its start.
+fn find_open_quote(line: &str, mut open: Option<char>) -> Option<char> {
+    let mut letters = line.chars();
+    while let Some(letter) = letters.next() {
+        match (letter, open) {
+            ('\\', None | Some('"')) => drop(letters.next()),
+            ('"' | '\'', None) => open = Some(letter),
+            _ if open == Some(letter) => open = None,
+            _ => {}
+        }
+    }
+    open
+}
+
+/// A kubelet would choose the same without these flags.
+fn remove_default_flags(line: &str, own: &NodeNames) -> String {
+    let mut line = line.to_owned();
+    for flag in [
+        format!("--node-ip={}", own.address),
+        format!("--hostname-override={}", own.name),
+    ] {
+        for (whole, rest) in [
+            (format!(" {flag} "), " "),
+            (format!("\"{flag} "), "\""),
+            (format!(" {flag}\""), "\""),
+            (format!("\"{flag}\""), "\"\""),
+        ] {
+            line = line.replacen(&whole, rest, 1);
+        }
+    }
+    line
+}
+
+/// A line or a flag, without a value that each node has of its own.
+fn hide_own_value(part: &str) -> String {
+    // The first control-plane node has another administrator's kubeconfig.
+    let part = part.replace("super-admin.conf", "admin.conf");
+    let is_in_value = |c: char| c.is_ascii_alphanumeric() || "+/=:.-_,[]".contains(c);
+    let keys = [
+        "client-certificate-data: ",
+        "client-key-data: ",
+        "providerID: ",
+        "providerID: \"",
+        "providerID: '",
+        "--provider-id=",
+        "--provider-id ",
+        "--etcd-servers=",
+    ];
+    for key in keys {
+        let Some((head, rest)) = part.split_once(key) else {
+            continue;
+        };
+        let (value, tail) = rest.split_at(rest.find(|c| !is_in_value(c)).unwrap_or(rest.len()));
+        if value.is_empty() {
+            continue;
+        }
+        let mut kept: Vec<&str> = Vec::new();
+        if key == "--etcd-servers=" {
+            kept.extend(value.split(','));
+            kept.sort_unstable();
+        }
+        return format!("{head}{key}{}{tail}", kept.join(","));
+    }
+    part
+}
+
 /// A line or one flag of it, with the line's number.
 type NumberedSetting = (usize, String);
 
+/// For telling a person what differs. It loses characters, so it can't show that two files are alike.
 fn split_settings(text: &str, own: &NodeNames) -> Vec<NumberedSetting> {
-    // A kubelet would choose the same without them.
-    let defaults = [
-        format!("--node-ip={}", own.address),
-        format!("--hostname-override={}", own.name),
-    ];
     let mut settings = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
-        // The first control-plane node has another administrator's kubeconfig.
-        let line = line
-            .replace("super-admin.conf", "admin.conf")
-            .replace(" --", "\n--")
-            .replace("\"--", "\"\n--");
-        // kopsrun restarts a static pod by an annotation, which may be the only one that it has.
-        let is_revision = line.trim() == "annotations:" || line.trim_start().starts_with(REVISION);
-        if line.trim_start().starts_with("# ") || is_revision {
+        if is_plain_comment(line) || is_revision(line) {
             continue;
         }
-        for part in line
-            .lines()
-            .map(|part| part.trim_end_matches([' ', '"', '\\']))
-        {
-            let is_one_value =
-                part.split_whitespace().count() <= 2 && !part.contains([';', '`', '|', '&']);
-            let part = match (part.trim_start().split_once(": "), part.split_once('=')) {
-                (Some((key @ ("client-certificate-data" | "client-key-data"), data)), _)
-                    if is_base64(data) =>
-                {
-                    key.to_owned()
-                }
-                _ if is_one_value
-                    && has_provider_id(part)
-                    && ["providerID", "--provider-id"]
-                        .iter()
-                        .any(|key| part.starts_with(key)) =>
-                {
-                    "providerID".to_owned()
-                }
-                (_, Some((key @ "--etcd-servers", servers))) => {
-                    let mut servers = Vec::from_iter(servers.split(','));
-                    servers.sort_unstable();
-                    format!("{key}={}", servers.join(","))
-                }
-                _ => part.to_owned(),
-            };
-            if !part.is_empty() && !defaults.contains(&part) {
-                settings.push((number, part));
-            }
-        }
+        let line = remove_default_flags(line, own)
+            .replace(" --", "\n--")
+            .replace("\"--", "\"\n--");
+        let parts = line.lines().map(hide_own_value);
+        let parts = parts.map(|part| part.trim_end_matches([' ', '"', '\\']).to_owned());
+        settings.extend(
+            parts
+                .filter(|part| !part.is_empty())
+                .map(|part| (number, part)),
+        );
     }
     settings
 }
@@ -185,8 +276,35 @@ mod tests {
                 "- --etcd-servers=a,b\nproviderID: x://1",
                 "# new\n- --etcd-servers=b,a\nproviderID: x://2",
             ),
+            (
+                "metadata:\n  name: a\n",
+                "metadata:\n  name: a\n  annotations:\n    kopsrun.io/revision: '0123456789012345'\n",
+            ),
         ] {
             assert_eq!(compare_texts(one, two), None);
+        }
+    }
+
+    #[test]
+    fn nothing_that_a_parser_reads_is_left_out() {
+        let honest = "[Service]\nARGS=\"--v=2 \\\n--anonymous-auth=false\"\nproviderID: x://2\n";
+        for (part, forged) in [
+            ("[Service]\n", "[Service]\n# note\rExecStartPre=/tmp/x\n"),
+            ("[Service]\n", "[Service]\n# note\u{85}evil: true\n"),
+            ("[Service]\n", "[Service]\n# note \\\n"),
+            (
+                "[Service]\n",
+                "[Service]\nkopsrun.io/revision\rExecStartPre=/tmp/x\n",
+            ),
+            ("\\\n", "\\\n# --config /tmp/x\n"),
+            ("\\\n", "\\\n\n"),
+            (" \\\n", "\"\n"),
+            ("providerID", "  annotations:\nproviderID"),
+            ("providerID", "    kopsrun.io/revision: 00\nproviderID"),
+            ("x://2", "x://2\rExecStartPre=/tmp/x"),
+        ] {
+            let forged = honest.replacen(part, forged, 1);
+            assert!(compare_texts(&forged, honest).is_some(), "{forged:?}");
         }
     }
 

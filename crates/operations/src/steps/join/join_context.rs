@@ -188,12 +188,23 @@ impl JoinContext {
     }
 }
 
-/// The socket of the container runtime, as kubeadm noted it on a node.
-pub(super) fn socket(node: &Node) -> Option<String> {
-    node.metadata
-        .annotations
-        .as_ref()?
-        .get(SOCKET)
-        .filter(|socket| kubeconfig::is_plain(socket))
-        .cloned()
+/// The socket of the container runtime, as kubeadm noted it on the template's Node. Its kubelet can write that note. So the socket has
+/// to be a usual one, or stand in the template's settings, which are compared with another node's.
+pub(super) fn socket(node: &Node, template: &TemplateNode) -> Option<String> {
+    let socket = node.metadata.annotations.as_ref()?.get(SOCKET)?;
+    let path = socket
+        .trim_start_matches("unix://")
+        .trim_start_matches("/var");
+    let is_usual = [
+        "/run/containerd/containerd.sock",
+        "/run/crio/crio.sock",
+        "/run/cri-dockerd.sock",
+    ]
+    .contains(&path);
+    let is_configured = template.files.values().any(|file| {
+        let text = String::from_utf8_lossy(file.bytes.expose());
+        text.lines()
+            .any(|line| !line.trim_start().starts_with('#') && line.contains(socket.as_str()))
+    });
+    (kubeconfig::is_plain(socket) && (is_usual || is_configured)).then(|| socket.clone())
 }

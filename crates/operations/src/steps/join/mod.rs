@@ -165,7 +165,7 @@ pub(crate) async fn observe(
         api_port: kube.server_port().await,
         version,
         bundles,
-        socket: join_context::socket(&peer_node),
+        socket: join_context::socket(&peer_node, &peer),
         peer,
         provisioner,
         plane,
