@@ -47,6 +47,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             version,
             is_plane,
             has_same_role: _,
+            withheld: _,
             files,
             kubeconfig,
             runtime,

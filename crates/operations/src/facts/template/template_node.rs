@@ -8,6 +8,7 @@ use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups, host_files};
 use crate::facts::api_route::endpoint_change::EndpointChange;
+use crate::facts::certs::credential_file::{PemBlock, parse_sections};
 use crate::facts::host::has_path;
 use crate::facts::machine::{check_node_layout, list_named_files};
 use crate::facts::node::rewrite_settings::{NodeNames, read_node_names};
@@ -66,6 +67,8 @@ pub(crate) struct TemplateNode {
     pub(crate) is_plane: bool,
     /// It has the role that it was read for. Not so for the template of the first worker, which is a control-plane node.
     pub(crate) has_same_role: bool,
+    /// The paths of the files that a node of another role doesn't get, because they hold credentials.
+    pub(crate) withheld: Vec<String>,
     pub(crate) files: BTreeMap<String, HostFile>,
     /// How its kubelet reaches the cluster.
     pub(crate) kubeconfig: String,
@@ -148,16 +151,14 @@ impl TemplateNode {
         let system = NodeSystem::read(&remote, &query).await?;
         let kubeconfig_path = machine.kubelet_kubeconfig();
         let mut paths = system.settings.clone();
-        // The first worker is made as a control plane's kubelet is, and gets neither its pods nor the keys that they name.
+        // The first worker is made as a control plane's kubelet is, and gets neither its pods nor the files that they name.
         let first_worker = !plane
             && machine.components.iter().any(|one| {
                 one.is_pod()
                     && (one.kind == ComponentKind::Etcd
                         || ComponentKind::CONTROL_PLANE.contains(&one.kind))
             });
-        let is_for_it = |path: &String| {
-            !path.contains("/manifests") && (!path.ends_with(".key") || path.contains("/certs.d/"))
-        };
+        let is_for_it = |path: &String| !path.contains("/manifests");
         if first_worker {
             paths.retain(is_for_it);
         }
@@ -196,6 +197,12 @@ impl TemplateNode {
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
             StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
         })?;
+        let has_same_role = groups::control_plane_hosts(site).contains(&remote.name) == plane;
+        let withheld = if has_same_role {
+            Vec::new()
+        } else {
+            remove_credentials(&mut files)
+        };
         let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
         let etcd_pod = files.keys().any(is_etcd);
         files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
@@ -219,7 +226,8 @@ impl TemplateNode {
             units: units.chain(timer).chain(balancer).collect(),
             version: kubelet_version(node).to_owned(),
             is_plane: plane,
-            has_same_role: groups::control_plane_hosts(site).contains(&remote.name) == plane,
+            has_same_role,
+            withheld,
             system,
             runtime,
             swaps: machine.kernel().has_swap,
@@ -229,6 +237,47 @@ impl TemplateNode {
             remote,
         })
     }
+}
+
+/// Removes the files with a private key or a token, whatever they are called, and returns their paths. kube-proxy's key stays: every
+/// node has that identity.
+fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
+    let list_blocks = |file: &HostFile| -> Vec<PemBlock> {
+        let sections = parse_sections(file.bytes.expose());
+        sections
+            .into_iter()
+            .flat_map(|section| section.blocks)
+            .collect()
+    };
+    let mut of_proxy: Vec<PemBlock> = files.values().flat_map(list_blocks).collect();
+    of_proxy.retain(|block| {
+        block.as_leaf().is_some_and(|leaf| {
+            leaf.common_name() == "system:kube-proxy" && !leaf.subject.contains("system:masters")
+        })
+    });
+
+    let has_credentials = |file: &HostFile| {
+        let text = String::from_utf8_lossy(file.bytes.expose());
+        // Counted by their marks, so that a key that can't be parsed counts too.
+        let keys = text.matches("PRIVATE KEY-----").count().div_ceil(2)
+            + text.matches("client-key-data").count();
+        let blocks = list_blocks(file);
+        let shared = blocks
+            .iter()
+            .filter(|key| of_proxy.iter().any(|leaf| key.is_private_key_of(leaf)));
+        keys > shared.count() || has_token(&text)
+    };
+    let withheld = files.extract_if(.., |_, file| has_credentials(file));
+    withheld.map(|(path, _)| path).collect()
+}
+
+/// A JWT, the token of a kubeconfig, or the keys with which an API server encrypts Secrets.
+fn has_token(text: &str) -> bool {
+    let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
+    lines.any(|line| line.starts_with("token: "))
+        || ["eyJhbGci", "\"token\":", "EncryptionConfiguration"]
+            .iter()
+            .any(|mark| text.contains(mark))
 }
 
 /// The manifest of a static pod without which a host is no control plane.
@@ -421,6 +470,38 @@ async fn add_runtime(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn credentials_are_known_by_their_content() {
+        use crate::facts::certs::test_pki::{TestCertificate, host_files};
+        use base64::Engine as _;
+        let ca = TestCertificate::authority("ca", None);
+        let [admin, proxy] =
+            ["kubernetes-admin", "system:kube-proxy"].map(|name| TestCertificate::leaf(name, &ca));
+        let kubeconfig = |user: &TestCertificate| {
+            let [certificate, key] = [&user.pem, &user.key]
+                .map(|pem| base64::engine::general_purpose::STANDARD.encode(pem));
+            format!(
+                "kind: Config\nusers:\n- user:\n    client-certificate-data: {certificate}\n    client-key-data: {key}\n"
+            )
+        };
+        let mut files = host_files(&[
+            ("/admin.conf", &kubeconfig(&admin)),
+            (
+                "/bootstrap",
+                "users:\n- user:\n    token: abcdef.0123456789abcdef\n",
+            ),
+            ("/ca-key.pem", &ca.key),
+            ("/ca.crt", &ca.pem),
+            ("/kube-proxy.conf", &kubeconfig(&proxy)),
+        ]);
+
+        assert_eq!(
+            remove_credentials(&mut files),
+            ["/admin.conf", "/bootstrap", "/ca-key.pem"]
+        );
+        assert!(files.keys().eq(["/ca.crt", "/kube-proxy.conf"]));
+    }
 
     #[test]
     fn settings_name_other_settings() {

@@ -19,6 +19,7 @@ impl JoinFindings {
             version: String::new(),
             is_plane: etcd_pod,
             has_same_role: true,
+            withheld: Vec::new(),
             files: Default::default(),
             kubeconfig: String::new(),
             runtime: None,

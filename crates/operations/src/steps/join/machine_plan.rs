@@ -122,6 +122,13 @@ impl JoinContext {
         );
         let plans = try_join_all(plans).await?;
         let mut notes = saved.notes;
+        if !self.peer.withheld.is_empty() && !self.is_kubesprays() {
+            notes.push(format!(
+                "a worker doesn't get these files of the control-plane node {}, which hold a private key or a token: {}",
+                self.peer.remote.name,
+                self.peer.withheld.join(", ")
+            ));
+        }
         for (new_node, mut plan) in self.new_nodes.iter_mut().zip(plans) {
             notes.append(&mut plan.notes);
             new_node.plan = plan;
