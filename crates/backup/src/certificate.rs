@@ -99,7 +99,10 @@ fn sans(certificate: &X509Certificate<'_>) -> Vec<String> {
 fn address(bytes: &[u8]) -> Option<IpAddr> {
     match bytes.len() {
         4 => <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from),
-        16 => <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from),
+        // Go takes `::ffff:10.0.0.1` for `10.0.0.1`.
+        16 => <[u8; 16]>::try_from(bytes)
+            .ok()
+            .map(|v6| IpAddr::from(v6).to_canonical()),
         _ => None,
     }
 }

@@ -143,6 +143,46 @@ fn reissued_certificates_of_any_style_pass_openssl_verify() {
 }
 
 #[test]
+fn a_ca_that_passes_for_a_leaf_gets_a_leaf_as_its_successor() {
+    let ca = OpensslCa::new(EC_KEY);
+    let key = run_openssl(&ca.dir, "pkey -in ca.key -pubout -outform DER");
+    let extensions = "basicConstraints=critical,CA:TRUE,pathlen:8589934592\nkeyUsage=keyCertSign\nsubjectAltName=DNS:node1,IP:10.0.0.1";
+    let forged = ca.issue("utf8only", "1", extensions);
+    assert!(!forged.ca && !forged.is_fully_parsed());
+
+    let unsigned = forged
+        .rekey(&ca.certificate, &key, validity())
+        .expect("issued");
+    let new = ca.sign_and_verify(
+        &unsigned,
+        "-verify_hostname node1 -verify_ip 10.0.0.1 -purpose sslclient",
+    );
+    let printed = ca.print_extensions(&new);
+    assert!(
+        printed.contains("CA:FALSE") && !printed.contains("Certificate Sign"),
+        "{printed}"
+    );
+    assert!(new.is_fully_parsed());
+}
+
+#[test]
+fn a_group_behind_an_empty_part_of_the_subject_is_noticed() {
+    let honest = OpensslCa::new(EC_KEY).issue("utf8only", "1", KUBEADM_EXTENSIONS);
+    assert!(honest.is_fully_parsed());
+
+    // The first part, O=system:nodes, becomes an empty one and a shorter one. Go skips the empty one and reads the rest.
+    let part = b"\x31\x15\x30\x13\x06\x03\x55\x04\x0a\x0c\x0csystem:nodes";
+    let forged_part = b"\x31\x00\x31\x13\x30\x11\x06\x03\x55\x04\x0a\x0c\x0asystem:all";
+    let mut der = honest.der;
+    let at = der
+        .windows(part.len())
+        .position(|bytes| bytes == part)
+        .expect("the group");
+    der[at..at + part.len()].copy_from_slice(forged_part);
+    assert!(IssuedCertificate::der(&der).is_none_or(|forged| !forged.is_fully_parsed()));
+}
+
+#[test]
 fn certificate_without_alternative_names_gets_the_added_hosts() {
     let ca = OpensslCa::new(EC_KEY);
     let key = run_openssl(&ca.dir, "pkey -in ca.key -pubout -outform DER");

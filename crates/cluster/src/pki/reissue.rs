@@ -257,7 +257,10 @@ fn fields_from<'a>(certificate: &'a X509Certificate<'_>, first: &[u8]) -> der::R
 }
 
 /// Each attribute keeps its position and its string type.
-fn rename_subject(subject: &X509Name<'_>, rename: RenameHost<'_>) -> der::Result<Vec<u8>> {
+pub(super) fn rename_subject(
+    subject: &X509Name<'_>,
+    rename: RenameHost<'_>,
+) -> der::Result<Vec<u8>> {
     let mut parts = Vec::new();
     for part in subject.iter() {
         let mut attributes = Vec::new();

@@ -2,14 +2,106 @@
 
 use super::reissue::{
     EXTENSIONS, IssuedCertificate, UnsignedCertificate, choose_algorithm, encode_extension,
-    encode_pem, join_elements,
+    encode_pem, join_elements, rename_subject,
 };
 use der::asn1::AnyRef;
 use der::oid::db::{rfc5280, rfc5912};
 use der::{Encode, Tag, TagNumber};
 use jiff::Timestamp;
-use x509_parser::extensions::ParsedExtension;
-use x509_parser::prelude::X509Certificate;
+use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, KeyUsages};
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
+
+/// The extensions of the certificate that follows `old`, for the public `key`.
+fn choose_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec<u8>>> {
+    // X.509 v1 has none.
+    if old.is_ca() || old.extensions().is_empty() {
+        copy_extensions(old, key)
+    } else {
+        build_leaf_extensions(old, key)
+    }
+}
+
+/// A fixed profile, filled with the names and usages that were parsed. No byte is copied: a thief of the CA's key may have made `old`, and
+/// Go may read in it what our parser doesn't.
+fn build_leaf_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec<u8>>> {
+    let is_rsa = SubjectPublicKeyInfo::from_der(key).is_ok_and(|(_, info)| {
+        info.algorithm.algorithm.as_bytes() == rfc5912::RSA_ENCRYPTION.as_bytes()
+    });
+    let mut key_usage = KeyUsage(KeyUsages::DigitalSignature.into());
+    if is_rsa {
+        key_usage.0 |= KeyUsages::KeyEncipherment;
+    }
+    let no_ca = BasicConstraints {
+        ca: false,
+        path_len_constraint: None,
+    };
+    let mut extensions = vec![
+        encode_extension(
+            rfc5280::ID_CE_BASIC_CONSTRAINTS.as_bytes(),
+            true,
+            &no_ca.to_der()?,
+        )?,
+        encode_extension(
+            rfc5280::ID_CE_KEY_USAGE.as_bytes(),
+            true,
+            &key_usage.to_der()?,
+        )?,
+    ];
+
+    let usages = [rfc5280::ID_KP_SERVER_AUTH, rfc5280::ID_KP_CLIENT_AUTH]
+        .into_iter()
+        .zip(read_tls_usages(old));
+    let usages: Vec<_> = usages
+        .filter(|(_, is_allowed)| *is_allowed)
+        .map(|(oid, _)| oid)
+        .collect();
+    if usages.is_empty() {
+        // Without the extension, it would be good for everything.
+        return Err(der::ErrorKind::Failed.into());
+    }
+    extensions.push(encode_extension(
+        rfc5280::ID_CE_EXT_KEY_USAGE.as_bytes(),
+        false,
+        &usages.to_der()?,
+    )?);
+
+    let listed = old
+        .subject_alternative_name()
+        .map_err(|_| der::ErrorKind::Failed)?;
+    let mut names = Vec::new();
+    for name in listed.iter().flat_map(|list| &list.value.general_names) {
+        // The tag numbers are those of RFC 5280, 4.2.1.6.
+        let (tag, bytes) = match name {
+            GeneralName::RFC822Name(text) => (1, text.as_bytes()),
+            GeneralName::DNSName(text) => (2, text.as_bytes()),
+            GeneralName::URI(text) => (6, text.as_bytes()),
+            GeneralName::IPAddress(bytes) => (7, *bytes),
+            _ => continue,
+        };
+        names.push(AnyRef::new(TagNumber(tag).context_specific(false), bytes)?.to_der()?);
+    }
+    if !names.is_empty() {
+        let is_critical = old.subject().iter().next().is_none();
+        let names = join_elements(Tag::Sequence, &names)?;
+        extensions.push(encode_extension(
+            rfc5280::ID_CE_SUBJECT_ALT_NAME.as_bytes(),
+            is_critical,
+            &names,
+        )?);
+    }
+    Ok(extensions)
+}
+
+fn read_tls_usages(certificate: &X509Certificate<'_>) -> [bool; 2] {
+    match certificate.extended_key_usage() {
+        Ok(Some(usage)) => [
+            usage.value.server_auth || usage.value.any,
+            usage.value.client_auth || usage.value.any,
+        ],
+        _ => [true; 2],
+    }
+}
 
 /// The extensions of `old`, without those that are about its CA or, unless `key` is the same, its key.
 fn copy_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec<u8>>> {
@@ -59,14 +151,21 @@ impl IssuedCertificate {
 
     /// Whether a TLS server may present it, and whether a client may.
     pub fn tls_usages(&self) -> [bool; 2] {
-        let usages = self.parse().ok().and_then(|parsed| {
-            let usage = parsed.extended_key_usage().ok()??.value;
-            Some([
-                usage.server_auth || usage.any,
-                usage.client_auth || usage.any,
-            ])
-        });
-        usages.unwrap_or([true; 2])
+        self.parse()
+            .map_or([true; 2], |parsed| read_tls_usages(&parsed))
+    }
+
+    /// Returns whether our parser has read all of its subject and extensions. Otherwise another parser may find more in them, such as a
+    /// group or the right to sign.
+    pub fn is_fully_parsed(&self) -> bool {
+        let Ok(parsed) = self.parse() else {
+            return false;
+        };
+        let subject = rename_subject(parsed.subject(), &str::to_owned);
+        let mut extensions = parsed.extensions().iter();
+        subject.is_ok_and(|written| written == parsed.subject().as_raw())
+            && parsed.extensions_map().is_ok()
+            && extensions.all(|one| one.parsed_extension().error().is_none())
     }
 
     /// Returns a certificate with this one's subject, names and usages, for the public `key` (SubjectPublicKeyInfo, DER). For a CA and its
@@ -83,7 +182,7 @@ impl IssuedCertificate {
         let issuer = authority.parse()?;
         self.reissue(authority, validity, |old| {
             let mut fields = vec![old.subject().as_raw().to_vec(), key.to_vec()];
-            let mut extensions = copy_extensions(old, key)?;
+            let mut extensions = choose_extensions(old, key)?;
             if old.is_ca() {
                 let servers =
                     join_elements(Tag::Sequence, &[rfc5280::ID_KP_SERVER_AUTH.to_der()?])?;
@@ -110,7 +209,7 @@ impl IssuedCertificate {
     pub fn signing_request(&self, key: &[u8]) -> Result<UnsignedCertificate, String> {
         let old = self.parse()?;
         let encode = || {
-            let extensions = join_elements(Tag::Sequence, &copy_extensions(&old, key)?)?;
+            let extensions = join_elements(Tag::Sequence, &choose_extensions(&old, key)?)?;
             let attribute = [
                 rfc5912::ID_EXTENSION_REQ.to_der()?,
                 join_elements(Tag::Set, &[extensions])?,

@@ -63,6 +63,9 @@ pub(crate) fn judge_subject(
         name == "system:kube-proxy" || hosts.any(is_host)
     };
     if roles.is_worker() {
+        if !issued.is_fully_parsed() {
+            return Some("whose subject or extensions can't be parsed".to_owned());
+        }
         let is_for_it = values("CN=").next().is_some()
             && values("CN=").all(is_own)
             && values("O=").all(|group| WORKER_GROUPS.contains(&group));
