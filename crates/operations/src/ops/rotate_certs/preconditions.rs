@@ -339,8 +339,8 @@ impl RotateContext {
             let late = self.find_old_tokens(&self.list_node_hosts()).await?;
             if !late.is_empty() {
                 return Err(StepFailure::new(format!(
-                    "pods on {} still have old tokens: the rotation is not complete",
-                    list_some(late)
+                    "the rotation is not complete, because these pods still have old tokens: {}",
+                    super::tokens::describe_pods(&late)
                 ))
                 .hint(CONTINUE_HINT));
             }

@@ -8,16 +8,21 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::rotation::KeyPurpose;
 use crate::facts::machine::read_machine;
+use crate::facts::node;
 use crate::steps::reconfigure::replace_files::change_in_waves;
 use crate::tools::sign_certs;
 use crate::wording::list_some;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use k8s_openapi::api::core::v1::{KeyToPath, Pod, VolumeProjection};
 use kopsrun_cluster::machine::ComponentKind::Kubelet;
 use kopsrun_cluster::quote;
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
+use tokio::sync::OnceCell;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
 use x509_parser::signature_value::EcdsaSigValue;
@@ -26,6 +31,9 @@ use x509_parser::signature_value::EcdsaSigValue;
 const REREAD: Duration = Duration::from_secs(60);
 /// A kubelet looks at each pod's volumes about once a minute.
 const REFRESH: Duration = Duration::from_secs(180);
+
+/// A regular expression for the first part of a JWT.
+const HEADER: &str = "^eyJhbGci[A-Za-z0-9_-]+";
 
 /// The `kid` that Kubernetes gives to the tokens of this key.
 fn format_key_id(public: &PemBlock) -> String {
@@ -72,25 +80,132 @@ pub(super) async fn sign_token(
     )))
 }
 
+/// The files below a kubelet's directory `pods` into which it writes this pod's tokens.
+///
+/// The pod's owner can project any text that looks like a token. So only a file counts that no other source of its volume can write.
+fn list_token_files(pod: &Pod) -> Vec<String> {
+    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+    let mut files = Vec::new();
+    for volume in pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.volumes.iter().flatten())
+    {
+        let sources = volume
+            .projected
+            .iter()
+            .flat_map(|projected| projected.sources.iter().flatten());
+        let tokens = sources
+            .clone()
+            .filter_map(|source| source.service_account_token.as_ref());
+        for token in tokens {
+            let is_plain = token
+                .path
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c));
+            if is_plain && !sources.clone().any(|source| may_write(source, &token.path)) {
+                files.push(format!(
+                    "{uid}/volumes/kubernetes.io~projected/{}/{}",
+                    volume.name, token.path
+                ));
+            }
+        }
+    }
+    files
+}
+
+/// Returns whether this source can put its owner's text into a file with the name of that at `path`.
+fn may_write(source: &VolumeProjection, path: &str) -> bool {
+    let is_same = |other: &str| Path::new(other).file_name() == Path::new(path).file_name();
+    // Without items, each key becomes a file.
+    let has_item = |items: &Option<Vec<KeyToPath>>| {
+        items
+            .as_ref()
+            .is_none_or(|items| items.is_empty() || items.iter().any(|item| is_same(&item.path)))
+    };
+    let mut fields = source
+        .downward_api
+        .iter()
+        .flat_map(|one| one.items.iter().flatten());
+    source
+        .config_map
+        .as_ref()
+        .is_some_and(|one| has_item(&one.items))
+        || source
+            .secret
+            .as_ref()
+            .is_some_and(|one| has_item(&one.items))
+        || fields.any(|item| is_same(&item.path))
+}
+
+/// The pods that have a token of the key that leaves, as `namespace/name`, by host.
+pub(super) type OldTokenPods = BTreeMap<String, Vec<String>>;
+
+pub(super) fn describe_pods(pods: &OldTokenPods) -> String {
+    list_some(
+        pods.iter()
+            .flat_map(|(host, pods)| pods.iter().map(move |pod| format!("{pod} on {host}"))),
+    )
+}
+
 impl RotateContext {
-    /// Those of `hosts` on which a pod's volume has a token of the key that leaves. Only the tokens' headers are read.
+    /// Only the tokens' headers are read.
     pub(super) async fn find_old_tokens(
         &self,
         hosts: &[String],
-    ) -> Result<Vec<String>, StepFailure> {
+    ) -> Result<OldTokenPods, StepFailure> {
         let state = self.state();
         let mut changes = self.list_changes(&state).into_iter();
         let Some(change) =
             changes.find(|one| one.key.purposes.contains(&KeyPurpose::ServiceAccount))
         else {
-            return Ok(Vec::new());
+            return Ok(OldTokenPods::new());
         };
+        let kube = OnceCell::new();
         let each = hosts.iter().map(async |host| {
             let remote = self.cx.site.host(host).await?;
-            let kubelet = read_machine(&remote).await?.component(Kubelet).map(|one| one.current_config()).unwrap_or_default();
+            let kubelet = read_machine(&remote)
+                .await?
+                .component(Kubelet)
+                .map(|one| one.current_config())
+                .unwrap_or_default();
             let root = quote(kubelet.flag("root-dir").unwrap_or("/var/lib/kubelet"));
-            let script = format!("grep -rhsoE '^eyJhbGci[A-Za-z0-9_-]+' -- {root}/pods/*/volumes/kubernetes.io~projected | sort -u");
-            Ok::<_, StepFailure>(has_token_of(&remote.script(&script).await?, change.retiring()).then(|| host.clone()))
+            let script = format!(
+                "grep -rhsoE '{HEADER}' -- {root}/pods/*/volumes/kubernetes.io~projected | sort -u"
+            );
+            if !has_token_of(&remote.script(&script).await?, change.retiring()) {
+                return Ok(None);
+            }
+
+            let kube = kube.get_or_try_init(|| node::open(&self.cx.site)).await?;
+            let pods = kube
+                .pods_on(self.nodes.get(host).unwrap_or(host), "")
+                .await?;
+            let files: Vec<String> = pods
+                .iter()
+                .flat_map(list_token_files)
+                .map(|file| quote(&file))
+                .collect();
+            let headers = remote
+                .script(&format!(
+                    "cd {root}/pods || exit; grep -HsoE '{HEADER}' -- /dev/null {}; true",
+                    files.join(" ")
+                ))
+                .await?;
+            let old = headers
+                .lines()
+                .filter(|line| has_token_of(line, change.retiring()));
+            let uids: Vec<Option<&str>> = old.map(|line| line.split('/').next()).collect();
+            let names: Vec<String> = pods
+                .iter()
+                .filter(|pod| uids.contains(&pod.metadata.uid.as_deref()))
+                .map(|pod| {
+                    let [namespace, name] = [&pod.metadata.namespace, &pod.metadata.name]
+                        .map(|text| text.as_deref().unwrap_or_default());
+                    format!("{namespace}/{name}")
+                })
+                .collect();
+            Ok::<_, StepFailure>((!names.is_empty()).then(|| (host.clone(), names)))
         });
         Ok(try_join_hosts(each.collect())
             .await?
@@ -119,7 +234,8 @@ impl RotateContext {
 
     /// A kubelet would keep a token for most of an hour. After a restart it asks for new ones.
     pub(super) async fn refresh_tokens(&self) -> Result<(), StepFailure> {
-        let hosts = self.find_old_tokens(&self.list_node_hosts()).await?;
+        let pods = self.find_old_tokens(&self.list_node_hosts()).await?;
+        let hosts: Vec<String> = pods.into_keys().collect();
         let restart = async |host: &str| {
             let remote = self.cx.site.host(host).await?;
             self.prepare_replacement(&remote, TrustPhase::Sign)
@@ -132,11 +248,17 @@ impl RotateContext {
             Ok(left
                 .is_empty()
                 .then_some(())
-                .ok_or_else(|| list_some(&left)))
+                .ok_or_else(|| describe_pods(&left)))
         };
-        let late = |hosts| {
-            StepFailure::new(format!("pods on {hosts} have no new token {} s after the kubelet's restart", REFRESH.as_secs()))
-                .hint("look for pods there that are stuck in Terminating, or whose service account was deleted")
+        let late = |pods| {
+            StepFailure::new(format!(
+                "these pods have no new token {} s after the kubelet's restart: {pods}",
+                REFRESH.as_secs()
+            ))
+            .hint(
+                "a pod gets none if its service account, or a ConfigMap of its volume, was deleted",
+            )
+            .hint("delete these pods with kubectl, then run this command again")
         };
         self.cx
             .wait()
@@ -180,5 +302,29 @@ impl RotateContext {
             .pause(rest, "")
             .await?;
         Ok(String::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::make_pod;
+
+    #[test]
+    fn only_a_file_that_the_kubelet_alone_writes_is_a_token() {
+        let count_files = |sources: Json| {
+            let spec = json!({ "volumes": [{ "name": "v", "projected": { "sources": sources } }] });
+            list_token_files(&make_pod("app", "node4", spec)).len()
+        };
+        let token = json!({ "serviceAccountToken": { "path": "token" } });
+        let config_map = |path: &str| json!({ "configMap": { "name": "a", "items": [{ "key": "a", "path": path }] } });
+
+        assert_eq!(count_files(json!([token, config_map("ca.crt")])), 1);
+        assert_eq!(count_files(json!([config_map("token")])), 0);
+        assert_eq!(count_files(json!([token, config_map("./token")])), 0);
+        assert_eq!(
+            count_files(json!([token, { "secret": { "name": "a" } }])),
+            0
+        );
     }
 }
