@@ -145,7 +145,7 @@ fn a_control_plane_node_is_exchanged_whenever_apply_is_killed() {
 
 #[test]
 #[ignore = "a daemon and a renewal, which other tests have too: make test-long"]
-fn serve_applies_a_commit_and_certificates_are_renewed() {
+fn serve_shows_a_commit_and_certificates_are_renewed() {
     let cluster = KubeCluster::on("gitops", NEW, &["node1", "node4"]);
     let lab = &cluster.0;
     labels_follow_the_inventory(&cluster);
@@ -164,30 +164,21 @@ fn serve_applies_a_commit_and_certificates_are_renewed() {
     shell(
         "git init -q origin; touch origin/node4.yml; commit; rm -r host_vars; git clone -q origin host_vars",
     );
-    // Closed for one minute, in half a day.
-    let hour = (jiff::Timestamp::now().as_second() / 3600 + 12) % 24;
-    let window = format!("{{from: '{hour:02}:01', to: '{hour:02}:00'}}");
-    let settings =
-        format!("git: host_vars\ndrift: 1s\napply: {{at: 0 0 1 1 *, window: {window}}}\n");
-    lab.write("serve.yml", &settings);
+    lab.write("serve.yml", "git: host_vars\ndrift: 1s\n");
     let daemon = BackgroundServer(lab.start(&["serve", "--config=serve.yml"]));
-    let ask = |method: &str, path: &str| {
+    let ask = |path: &str| {
         let token = fs::read_to_string(lab.state().join("serve/token")).unwrap_or_default();
         let header = format!("Authorization: Bearer {}", token.trim());
         let url = format!("http://127.0.0.1:8620{path}");
-        finish(
-            lab.inside("curl")
-                .args(["-s", "-X", method, "-H", &header, &url]),
-        )
-        .stdout
+        finish(lab.inside("curl").args(["-s", "-H", &header, &url])).stdout
     };
-    let is_in_line = || ask("GET", "/api/v1/drift").contains(r#""state":"in-line""#);
+    let is_in_line = || ask("/api/v1/drift").contains(r#""state":"in-line""#);
     cluster.until("the daemon has compared", is_in_line);
     shell("echo 'node_labels: {from: git}' >origin/node4.yml; commit");
     cluster.until("the page shows the commit", || {
-        ask("GET", "/drift").contains("node4: set the label from=git")
+        ask("/drift").contains("node4: set the label from=git")
     });
-    ask("POST", "/api/v1/schedules/apply/run");
+    apply(lab, &[]).says(0, &[MATCHES]);
     cluster.until("the commit is applied", is_in_line);
     assert_eq!(
         cluster.kubectl(&["get", "nodes", "-l", "from=git", "-o", "name"]),

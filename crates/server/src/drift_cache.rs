@@ -1,10 +1,11 @@
 //! How the cluster differed from the inventory at the last comparison. The inventory is read again for each.
 
-use super::auto_apply::InventoryCheckout;
+use super::inventory_checkout;
 use jiff::Timestamp;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::ops::apply::{self, ClusterDrift};
 use serde::Serialize;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -33,7 +34,8 @@ pub struct DriftSnapshot {
 
 pub struct DriftCache {
     site: ClusterSite,
-    pub checkout: InventoryCheckout,
+    /// None: the inventory is in a plain directory.
+    checkout: Option<PathBuf>,
     /// Zero: never.
     pub every: Duration,
     seen: watch::Sender<Arc<DriftSnapshot>>,
@@ -41,7 +43,7 @@ pub struct DriftCache {
 }
 
 impl DriftCache {
-    pub fn new(site: ClusterSite, checkout: InventoryCheckout, every: Duration) -> Self {
+    pub fn new(site: ClusterSite, checkout: Option<PathBuf>, every: Duration) -> Self {
         Self {
             site,
             checkout,
@@ -70,7 +72,9 @@ impl DriftCache {
     }
 
     async fn compare(&self) -> Result<ClusterDrift, String> {
-        let _files = self.checkout.pull().await?;
+        if let Some(checkout) = &self.checkout {
+            inventory_checkout::pull(checkout).await?;
+        }
         let inventory = Arc::clone(&self.site.inventory);
         let read = tokio::task::spawn_blocking(move || {
             let inventory = inventory.reload()?;

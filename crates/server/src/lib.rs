@@ -12,12 +12,12 @@
 //! ```
 
 pub mod api;
-mod auto_apply;
 mod backup_cache;
 mod cluster_cache;
 mod drift_cache;
 mod event_stream;
 pub mod http;
+mod inventory_checkout;
 mod metrics;
 pub mod operation_catalog;
 mod pages;

@@ -1,11 +1,11 @@
 //! What people write in `serve.yml`.
 
-use super::auto_apply::AutoApply;
 use super::http::users::ConfiguredUser;
 use super::schedule::JobSchedule;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_language::settings::{self, ContradictionCheck};
 use kopsrun_language::source_location::Diagnostic;
+use kopsrun_operations::ops::apply;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -33,10 +33,8 @@ pub struct ServerSettings {
     /// How often the inventory is read again and compared with the cluster. `0s` turns that off.
     #[schemars(with = "String")]
     pub drift: SignedDuration,
-    /// Git checkout that contains the inventory. It is pulled before each comparison and each scheduled `apply`.
+    /// Git checkout that contains the inventory. It is pulled before each comparison.
     pub git: Option<PathBuf>,
-    /// If set, the inventory is applied in a maintenance window.
-    pub apply: Option<AutoApply>,
     /// Settings file of `kopsrun heal`. If set, healing runs inside this daemon.
     pub heal: Option<PathBuf>,
     pub schedules: Vec<JobSchedule>,
@@ -79,7 +77,6 @@ impl Default for ServerSettings {
             refresh: SignedDuration::from_secs(30),
             drift: SignedDuration::from_mins(5),
             git: None,
-            apply: None,
             heal: None,
             schedules: Vec::new(),
             playbooks: Vec::new(),
@@ -94,12 +91,6 @@ pub fn read(text: &str, file: &Path) -> Result<ServerSettings, Vec<Diagnostic>> 
 }
 
 impl ServerSettings {
-    /// With the one that `apply` stands for.
-    pub(crate) fn all_schedules(&self) -> Vec<JobSchedule> {
-        let apply = self.apply.as_ref().map(AutoApply::schedule);
-        self.schedules.iter().cloned().chain(apply).collect()
-    }
-
     fn contradictions(&self) -> ContradictionCheck {
         let mut found = Vec::new();
         let mut wrong = |at: &[&str], what: String| {
@@ -143,15 +134,20 @@ impl ServerSettings {
                 wrong(&["playbooks", &index.to_string()], what.to_owned());
             }
         }
-        let apply = self.apply.as_ref().map(AutoApply::schedule);
-        if let Some(Err((_, why))) = apply.as_ref().map(|one| one.check(Timestamp::UNIX_EPOCH)) {
-            wrong(&["apply"], why);
-        }
-        let mut names: BTreeSet<&String> = apply.iter().map(|one| &one.name).collect();
+        let mut names = BTreeSet::new();
         for (index, schedule) in self.schedules.iter().enumerate() {
             let index = index.to_string();
             if let Err((key, why)) = schedule.check(Timestamp::UNIX_EPOCH) {
                 wrong(&["schedules", &index, key], why);
+            }
+            if self.git.is_some()
+                && schedule
+                    .run
+                    .first()
+                    .is_some_and(|verb| verb == apply::COMMAND)
+            {
+                let what = "with `git`, a scheduled `apply` would make each merge root on every node: run `kopsrun apply` in a CI job instead";
+                wrong(&["schedules", &index, "run"], what.to_owned());
             }
             if !names.insert(&schedule.name) {
                 let what = format!("duplicate schedule name: {}", schedule.name);
@@ -192,6 +188,9 @@ mod tests {
         );
         assert_eq!(wrong.len(), 3, "{wrong:?}");
         assert!(wrong[0].starts_with("2:"), "{wrong:?}");
+        let merged =
+            faults("git: /srv/site\nschedules:\n- {name: a, run: apply --yes, at: '@daily'}\n");
+        assert!(merged[0].contains("root on every node"), "{merged:?}");
         let twice = faults("playbooks: [/srv/site.yml, /opt/site.yml]\n");
         assert!(twice[0].starts_with("1:28 another playbook"), "{twice:?}");
         let nobody = faults("people:\n- {name: alice, role: operator}\n");

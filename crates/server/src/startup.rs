@@ -1,6 +1,5 @@
 //! Puts the daemon together from its settings.
 
-use super::auto_apply::InventoryCheckout;
 use super::cluster_cache::ClusterCache;
 use super::drift_cache::DriftCache;
 use super::http::auth::{self, Authenticator};
@@ -106,7 +105,8 @@ pub async fn start(
     let (children, wake) = (Arc::new(RunProcesses::new(parts.spawn)), Arc::default());
     let election = election(settings.state, &site, &holder);
     let every = settings.refresh.try_into().unwrap_or(AGAIN);
-    let (drift_cache, schedules) = (open_drift_cache(&settings, &site), settings.all_schedules());
+    let drift_cache = open_drift_cache(&settings, &site);
+    let schedules = settings.schedules;
     let cluster_name = settings.name.unwrap_or_else(|| guess_name(&site));
     let cluster_service = Arc::new(ClusterService {
         cluster_cache: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
@@ -197,9 +197,8 @@ async fn open_listener(wanted: SocketAddr) -> Result<(TcpListener, SocketAddr), 
 }
 
 fn open_drift_cache(settings: &ServerSettings, site: &ClusterSite) -> Arc<DriftCache> {
-    let checkout = InventoryCheckout::new(settings.git.clone());
     let every = settings.drift.try_into().unwrap_or_default();
-    Arc::new(DriftCache::new(site.clone(), checkout, every))
+    Arc::new(DriftCache::new(site.clone(), settings.git.clone(), every))
 }
 
 /// With the token file and the sign-in link, where the settings name no users.
@@ -362,15 +361,7 @@ impl JobRunner for ProcessJobRunner {
             words.insert(1, "--no-create".to_owned());
         }
         Box::pin(async move {
-            let begin = async {
-                let mut files = None;
-                if let Some(cache) = &drift_cache {
-                    let pull = stop.run_until_cancelled(cache.checkout.pull()).await;
-                    files = Some(pull.ok_or_else(|| "stopped before it began".to_owned())??);
-                }
-                Ok::<_, String>((children.begin(&words, by.as_deref())?, files))
-            };
-            let (child, _files) = match begin.await {
+            let child = match children.begin(&words, by.as_deref()) {
                 Ok(begun) => begun,
                 Err(why) => {
                     return CommandOutcome {
