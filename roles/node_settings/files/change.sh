@@ -4,6 +4,9 @@
 set -eu
 dir=/var/lib/kopsrun/change
 unit=kopsrun-revert
+# Whoever can open the lock can hold it, and with it the timer that reverts.
+(umask 077 && : >>$dir.lock)
+chmod 600 $dir.lock
 exec 9>$dir.lock
 flock 9
 
