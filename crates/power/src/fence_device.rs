@@ -104,9 +104,10 @@ fn open_redfish(
         .map(|_| read_file(resolve_path, read_text(fence, "ca")?.as_ref()))
         .transpose()?;
     let http = match (&fence["validate_certs"], &ca) {
-        (Value::Null | Value::Bool(true), _) => {
-            CloudHttpClient::new(REDFISH_TIMEOUT, ca.as_deref().map(str::as_bytes))?
+        (Value::Null | Value::Bool(true), Some(ca)) => {
+            CloudHttpClient::with_only(REDFISH_TIMEOUT, ca.as_bytes())?
         }
+        (Value::Null | Value::Bool(true), None) => CloudHttpClient::new(REDFISH_TIMEOUT, None)?,
         (Value::Bool(false), None) => CloudHttpClient::without_validation(REDFISH_TIMEOUT)?,
         _ => {
             return Err(CloudError::Settings(

@@ -50,6 +50,15 @@ impl CloudHttpClient {
         Self::from_builder(timeout, client_builder(TrustedCas::SystemAnd(authorities)))
     }
 
+    /// For a BMC with a CA of the operator's. No public CA may vouch for it.
+    pub(super) fn with_only(
+        timeout: SignedDuration,
+        authorities: &[u8],
+    ) -> Result<Self, CloudError> {
+        let cas = reqwest::Certificate::from_pem_bundle(authorities);
+        Self::from_builder(timeout, cas.map(TrustedCas::Only).and_then(client_builder))
+    }
+
     /// For a BMC with the certificate of its factory, which names no address.
     pub(super) fn without_validation(timeout: SignedDuration) -> Result<Self, CloudError> {
         let builder = client_builder(TrustedCas::SystemAnd(None));
