@@ -205,9 +205,12 @@ fn a_host_doesnt_choose_among_the_groups_of_the_inventory() {
             "    - {{command: 'echo {word}', register: said}}\n    - {task}\n"
         ))
         .add("inventory.yml", inventory)
+        .add("group_vars/local.yml", "ansible_connection: local")
+        .add("group_vars/Debian.yml", "package: apache2")
         .play()
     };
     for (word, task) in [
+        ("local", "group_by: key={{ said.stdout }}"),
         ("kube_control_plane", "group_by: key={{ said.stdout }}"),
         ("calico_rr", "group_by: key={{ said.stdout }}"),
         (

@@ -28,20 +28,33 @@ impl ModuleCall<'_> {
         group: &str,
         host: &str,
     ) -> Result<(), Diagnostic> {
-        let inventory = &self.attempt.batch.run.request.inventory;
-        let Some(members) = inventory.group_hosts(group) else {
-            return Ok(());
-        };
         // Other arguments are lists, in which a comma of the host would begin a name of its own.
         let written = self.attempt.task.args.get(arg).filter(|_| arg == "key");
         let written = written.and_then(|var| var.value.as_str()).map(str::trim);
         let is_partly_written =
             written.is_some_and(|text| !text.starts_with('{') || !text.ends_with('}'));
-        if !self.is_foreign(arg)
-            || group == "all"
-            || members.iter().any(|member| &**member == host)
-            || members.is_empty() && is_partly_written
-        {
+        if !self.is_foreign(arg) || group == "all" {
+            return Ok(());
+        }
+
+        let run = &self.attempt.batch.run;
+        let is_allowed = match run.request.inventory.group_hosts(group) {
+            Some(members) => {
+                members.iter().any(|member| &**member == host)
+                    || members.is_empty() && is_partly_written
+            }
+            // A file in `group_vars/` needs no group in the inventory, and may say how a host is reached.
+            None => {
+                is_partly_written
+                    || !run
+                        .store
+                        .inventory()
+                        .group_vars(group)?
+                        .keys()
+                        .any(|name| name.starts_with("ansible_"))
+            }
+        };
+        if is_allowed {
             return Ok(());
         }
         Err(Diagnostic::new(format!(
