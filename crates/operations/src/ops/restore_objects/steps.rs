@@ -61,9 +61,10 @@ fn name_stage(stage: CreationStage) -> (&'static str, &'static str) {
         CreationStage::Volumes => ("volumes", "volumes"),
         CreationStage::Claims => ("claims", "volume claims"),
         CreationStage::Network => ("network", "Services and network policies"),
+        CreationStage::Limits => ("limits", "quotas and policies"),
         CreationStage::Workloads => ("workloads", "workloads"),
         CreationStage::CustomResources => ("custom", "custom resources"),
-        CreationStage::Admission => ("admission", "Ingresses, quotas and webhooks"),
+        CreationStage::Admission => ("admission", "Ingresses and webhooks"),
     }
 }
 
@@ -142,9 +143,33 @@ async fn write_stage((restore, stage): &RestoreStage) -> Result<String, StepFail
         .decisions
         .list_changes()
         .filter(|one| one.stored.creation_stage() == *stage);
-    restore
-        .write_all(objects.collect(), |one| restore.write_object(one))
-        .await
+    let objects: Vec<&PlannedObject> = objects.collect();
+    let written = restore
+        .write_all(objects.clone(), |one| restore.write_object(one))
+        .await?;
+
+    // Until its controller has counted, a new quota limits nothing.
+    for quota in objects
+        .into_iter()
+        .filter(|one| one.stored.key.resource == "resourcequotas")
+    {
+        let key = &quota.stored.key;
+        let look = async || {
+            let live = restore.read_live(quota).await?;
+            let is_counted = live["status"]["hard"] == live["spec"]["hard"];
+            Ok(is_counted.then_some(()).ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))
+                .hint("check kube-controller-manager: kopsrun status")
+        };
+        restore
+            .cx
+            .wait()
+            .until(&format!("{key} to be counted"), PATIENCE, look, late)
+            .await?;
+    }
+    Ok(written)
 }
 
 async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
@@ -187,8 +212,10 @@ impl ObjectRestore {
                     .filter_map(|(one, result)| Some((one, result.err()?))),
             );
             let is_final = |why: &KubeError| {
+                // A quota learns of a restored CRD only after half a minute.
+                let is_uncounted = why.to_string().contains("status unknown for quota");
                 matches!(why, KubeError::Refused(_))
-                    || [400, 401, 403, 413, 422].contains(&why.code())
+                    || [400, 401, 403, 413, 422].contains(&why.code()) && !is_uncounted
             };
             let Some((one, why)) = failed.iter().min_by_key(|(_, why)| !is_final(why)) else {
                 return Ok(count_of(count, "object"));

@@ -89,6 +89,14 @@ fn decide_claim(
 }
 
 #[test]
+fn limits_are_created_before_workloads() {
+    let stage_of = |kind: &str| make_object(kind, "a", json!({}), None).0.creation_stage();
+    for kind in ["ResourceQuota", "LimitRange", "CiliumNetworkPolicy"] {
+        assert!(stage_of(kind) < stage_of("Deployment"), "{kind}");
+    }
+}
+
+#[test]
 fn only_a_retained_volume_of_this_claim_is_bound_again() {
     let (same, taken) = (
         || Some(json!({})),

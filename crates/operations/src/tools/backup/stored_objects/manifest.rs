@@ -35,9 +35,11 @@ pub(crate) enum CreationStage {
     Volumes,
     Claims,
     Network,
+    /// They judge a pod only when it is created, so they have to be there first.
+    Limits,
     Workloads,
     CustomResources,
-    /// They could refuse the others: a new quota does until it has counted, and a webhook until its pods run.
+    /// They could refuse the others: a webhook does until its pods run, and a policy until its parameters exist.
     Admission,
 }
 
@@ -105,15 +107,28 @@ impl SnapshotObject {
             }
             "pods" | "controllers" | "replicasets" | "deployments" | "statefulsets"
             | "daemonsets" | "jobs" | "cronjobs" => CreationStage::Workloads,
+            "resourcequotas" => CreationStage::Limits,
+            _ if self.is_policy() => CreationStage::Limits,
             // An Ingress waits for the webhook of its controller.
-            "resourcequotas" | "ingress" | "apiservices.apiregistration.k8s.io" => {
-                CreationStage::Admission
-            }
+            "ingress" | "apiservices.apiregistration.k8s.io" => CreationStage::Admission,
             _ if self.resource.group() == "admissionregistration.k8s.io" => {
                 CreationStage::Admission
             }
             custom if custom.contains('.') => CreationStage::CustomResources,
             _ => CreationStage::Settings,
+        }
+    }
+
+    /// An admission policy that needs no other restored object, or a policy of Kyverno, Gatekeeper or a network add-on.
+    fn is_policy(&self) -> bool {
+        let kind = &self.resource.kind;
+        match self.resource.group() {
+            "admissionregistration.k8s.io" => {
+                kind.contains("AdmissionPolicy") && self.body["spec"]["paramRef"].is_null()
+            }
+            "constraints.gatekeeper.sh" => true,
+            "kyverno.io" => kind.ends_with("Policy"),
+            _ => kind.ends_with("NetworkPolicy"),
         }
     }
 
