@@ -139,10 +139,16 @@ pub(super) fn describe_actions(
             )
         };
         lines.extend(resources.iter().map(|(resource, keys)| {
-            format!(
-                "{verb} {resource}{why}: {}",
-                list_some(keys.iter().map(name))
-            )
+            let names: Vec<String> = keys.iter().map(name).collect();
+            // A binding that was revoked on purpose must not come back behind "and 3 more".
+            let grants_rights =
+                resource.ends_with("rolebindings") && action <= ObjectAction::Finish;
+            let names = if grants_rights {
+                names.join(", ")
+            } else {
+                list_some(names)
+            };
+            format!("{verb} {resource}{why}: {names}")
         }));
     }
     lines
