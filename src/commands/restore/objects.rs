@@ -59,8 +59,11 @@ pub(super) struct RestoreObjectsArgs {
     /// Give a new, empty volume to each claim whose volume is lost
     #[arg(long = "empty-volumes")]
     empty_volumes: bool,
+    /// Confirm that the users of a namespace that was made again may read what is restored
+    #[arg(long = "trust-namespace")]
+    trust_namespace: bool,
     /// Print the objects for kubectl apply, with Secrets, and change nothing
-    #[arg(long, conflicts_with_all = ["plan", "yes", "overwrite", "empty_volumes", "skip"])]
+    #[arg(long, conflicts_with_all = ["plan", "yes", "overwrite", "empty_volumes", "trust_namespace", "skip"])]
     print: bool,
     /// Show the plan without changing anything
     #[arg(long)]
@@ -84,7 +87,11 @@ impl RestoreObjectsArgs {
         let names = &self.words[usize::from(set.is_some())..];
         let is_object = |word: &&String| matches!(word.split('/').collect::<Vec<_>>()[..], [kind, name] if !kind.is_empty() && !name.is_empty());
         let only_lists = self.deleted
-            && !(self.print || self.yes || self.overwrite || self.empty_volumes)
+            && !(self.print
+                || self.yes
+                || self.overwrite
+                || self.empty_volumes
+                || self.trust_namespace)
             && self.skip.is_empty();
         let (message, hint) = match names.iter().find(|word| !is_object(word)) {
             Some(word) => (
@@ -148,6 +155,7 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
         skip: args.skip.clone(),
         overwrite: args.overwrite,
         empty_volumes: args.empty_volumes,
+        trusts_namespace: args.trust_namespace,
         programs: programs.configured,
         path: programs.path,
     };

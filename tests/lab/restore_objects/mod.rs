@@ -131,6 +131,37 @@ impl ShopCluster {
         assert_eq!(self.read_state(), before);
     }
 
+    fn keep_secrets_from_a_new_owner_of_the_name(&self) {
+        let kubectl = |line: &str| self.0.kubectl(&line.split(' ').collect::<Vec<_>>());
+        kubectl("create namespace team");
+        kubectl("-n team create secret generic key --from-literal=a=b");
+        kubectl("-n team create quota one --hard=pods=1");
+        kubectl("-n team create deployment five --image=lab/idle:1 --replicas=5");
+        kubectl("delete namespace team");
+        kubectl("create namespace team");
+        kubectl("-n team create rolebinding thief --clusterrole=admin --user=mallory");
+        kubectl("-n team create deployment spy --image=lab/idle:1 --replicas=0");
+
+        self.run_line("restore objects --deleted namespace/team --yes")
+            .says(
+                5,
+                &[
+                    "made again after the backup",
+                    "rolebindings/thief",
+                    "deployments/spy",
+                ],
+            );
+        assert_eq!(kubectl("-n team get secrets -o name"), "");
+
+        self.run_line("restore objects latest --deleted namespace/team --trust-namespace --yes")
+            .says(0, &[]);
+        self.0.until("the quota refuses a pod", || {
+            kubectl("-n team get events").contains("exceeded quota")
+        });
+        assert_eq!(kubectl("-n team get pods -o name").lines().count(), 1);
+        kubectl("delete namespace team");
+    }
+
     fn replace_claim_that_was_made_again(&self) {
         let before = self.read_state();
         self.kubectl("scale sts/db --replicas=0");
@@ -165,7 +196,7 @@ impl ShopCluster {
             .says(0, &["history has no cm/map-1", " s old"]);
         assert_eq!(self.read_state(), before);
         self.run_line(&format!(
-            "restore objects {set} secret/card -n shop --yes --overwrite"
+            "restore objects {set} secret/card -n shop --yes --overwrite --trust-namespace"
         ))
         .says(0, &["OVERWRITE secrets: shop/card"]);
         assert_eq!(
@@ -190,6 +221,7 @@ fn deletions_are_undone_while_others_write() {
     shop.undo_deleted_owners();
     shop.converge_after_kills();
     shop.replace_claim_that_was_made_again();
+    shop.keep_secrets_from_a_new_owner_of_the_name();
     shop.read_earlier_set(&set);
     let search = crate::machines::finish(
         lab.inside("grep")

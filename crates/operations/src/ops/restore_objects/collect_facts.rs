@@ -13,10 +13,24 @@ use crate::tools::backup::drill::DrillPrograms;
 use crate::tools::backup::stored_objects::select::{DEFINITIONS, NAMESPACES};
 use crate::tools::backup::stored_objects::{SelectedObjects, SetObjectSource, SnapshotObject};
 use crate::wording::list_some;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{KubeClient, KubeError};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+/// The API paths and resources by which somebody gets at a namespace's Secrets. Owners come before what they own.
+const WAYS_IN: [(&str, &str); 9] = [
+    (RBAC, "rolebindings"),
+    ("/apis/batch/v1", "cronjobs"),
+    ("/apis/apps/v1", "deployments"),
+    ("/apis/apps/v1", "statefulsets"),
+    ("/apis/apps/v1", "daemonsets"),
+    ("/apis/batch/v1", "jobs"),
+    ("/apis/apps/v1", "replicasets"),
+    ("/api/v1", "replicationcontrollers"),
+    ("/api/v1", "pods"),
+];
 
 /// Twice the usual grace period of a pod.
 const DELETION_LIMIT: Duration = Duration::from_secs(60);
@@ -55,6 +69,9 @@ pub(super) async fn observe(
     let own = BTreeMap::from_iter(stored.iter().map(|one| (&one.key.resource, &one.resource)));
     let owners = OwnerResolver(own.into_values().chain(&served).cloned().collect());
     let mut decisions = ObjectDecisions::new(stored.into_iter().zip(live).collect(), options);
+    if !options.trusts_namespace {
+        check_namespaces(&kube, &decisions).await?;
+    }
     let uids = owners.read_uids(&kube, &decisions.objects).await?;
     owners.decide_children(&mut decisions, &uids);
     decisions.decide_volumes(options.empty_volumes);
@@ -77,6 +94,45 @@ pub(super) async fn observe(
         owners,
         notes,
     })
+}
+
+/// Whoever may create namespaces can take the name of a deleted one, and wait for its Secrets.
+async fn check_namespaces(
+    kube: &KubeClient,
+    decisions: &ObjectDecisions,
+) -> Result<(), StepFailure> {
+    for namespace in decisions.list_replaced_namespaces() {
+        let lists = WAYS_IN
+            .iter()
+            .map(|(api, resource)| list_in_namespace(kube, api, resource, namespace));
+        let lists = try_join_hosts(lists.collect()).await?;
+        let live = WAYS_IN
+            .iter()
+            .zip(&lists)
+            .flat_map(|((_, resource), objects)| objects.iter().map(|one| (*resource, one)));
+        let foreign = decisions.list_foreign_objects(live);
+        if !foreign.is_empty() {
+            return Err(StepFailure::new(format!(
+                "the namespace {namespace} was made again after the backup, and these objects in it could read what is restored: {}",
+                list_some(foreign)
+            ))
+            .hint("if a restore or an administrator has made it, add: --trust-namespace")
+            .hint(format!(
+                "otherwise find out whose it is, and delete it: kubectl get rolebindings,pods -o wide -n {namespace}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn list_in_namespace(
+    kube: &KubeClient,
+    api: &str,
+    resource: &str,
+    namespace: &str,
+) -> Result<Vec<Json>, KubeError> {
+    let path = format!("{api}/namespaces/{}/{resource}", encode_segment(namespace));
+    Ok(kube.objects(&path).await?.unwrap_or_default())
 }
 
 fn check_readable(found: &SelectedObjects, skip: &[String]) -> Result<(), StepFailure> {

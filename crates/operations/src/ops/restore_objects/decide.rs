@@ -1,8 +1,10 @@
 //! What becomes of each object, from the set's version and the live one. Pure.
 
 use super::{RestoreObjectsOptions, UNFINISHED};
-use crate::facts::settings::items;
-use crate::tools::backup::stored_objects::manifest::{remove_fields, strip_identity};
+use crate::facts::settings::{items, to_text};
+use crate::tools::backup::stored_objects::manifest::{
+    CreationStage, remove_fields, strip_identity,
+};
 use crate::tools::backup::stored_objects::select::{CLAIMS, NAMESPACES, VOLUMES};
 use crate::tools::backup::stored_objects::{ObjectRole, SnapshotObject};
 use kopsrun_backup::snapshot::history::ObjectKey;
@@ -171,6 +173,59 @@ impl ObjectDecisions {
             warnings,
             ..Self::default()
         }
+    }
+
+    /// The namespaces into which objects are written, and that are not those of the backup set any more.
+    pub(super) fn list_replaced_namespaces(&self) -> Vec<&str> {
+        let targets: BTreeSet<&str> = self
+            .list_changes()
+            .filter_map(|one| one.stored.key.namespace.as_deref())
+            .collect();
+        let replaced = self.objects.iter().filter(|one| {
+            let old_uid = &one.stored.body["metadata"]["uid"];
+            one.stored.key.resource == NAMESPACES
+                && one
+                    .live
+                    .as_ref()
+                    .is_some_and(|live| live["metadata"]["uid"] != *old_uid)
+        });
+        replaced
+            .map(|one| one.stored.key.name.as_str())
+            .filter(|name| targets.contains(name))
+            .collect()
+    }
+
+    /// Those `live` objects, as `resource/name`, that are neither as in the backup set nor owned by a workload that is. An owner has to
+    /// come before its children, which are not named.
+    pub(super) fn list_foreign_objects<'a>(
+        &'a self,
+        live: impl Iterator<Item = (&'a str, &'a Json)>,
+    ) -> Vec<String> {
+        let mut restored = BTreeSet::new();
+        let mut owners = BTreeSet::new();
+        for one in &self.objects {
+            if let Some(live) = one.live.as_ref().filter(|live| one.has_same_content(live)) {
+                restored.insert(live["metadata"]["uid"].as_str());
+                // Anybody can make an account or a ConfigMap that is as it was.
+                if one.stored.creation_stage() >= CreationStage::Workloads {
+                    owners.insert(live["metadata"]["uid"].as_str());
+                }
+            }
+        }
+
+        let mut foreign = Vec::new();
+        for (resource, object) in live {
+            let metadata = &object["metadata"];
+            let is_owned = items(&metadata["ownerReferences"])
+                .any(|owner| owners.contains(&owner["uid"].as_str()));
+            if !is_owned && !restored.contains(&metadata["uid"].as_str()) {
+                foreign.push(format!("{resource}/{}", to_text(&metadata["name"])));
+            }
+            if resource != "rolebindings" {
+                owners.insert(metadata["uid"].as_str());
+            }
+        }
+        foreign
     }
 
     pub(super) fn list_changes(&self) -> impl Iterator<Item = &PlannedObject> {

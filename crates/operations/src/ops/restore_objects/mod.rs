@@ -35,6 +35,9 @@ pub struct RestoreObjectsOptions {
     pub overwrite: bool,
     /// A claim whose volume is lost gets a new one.
     pub empty_volumes: bool,
+    /// Write into a namespace that was made again, whoever has access to it now.
+    #[serde(default)]
+    pub trusts_namespace: bool,
     /// Directory of the controller with etcd, etcdutl and kube-apiserver.
     pub programs: Option<PathBuf>,
     /// Where they are looked for beside that.
@@ -58,6 +61,7 @@ impl RestoreObjectsOptions {
             ("--all", selection.names.is_empty()),
             ("--overwrite", self.overwrite),
             ("--empty-volumes", self.empty_volumes),
+            ("--trust-namespace", self.trusts_namespace),
         ];
         let mut words = selection.names.clone();
         words.extend(

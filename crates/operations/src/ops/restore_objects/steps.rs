@@ -1,5 +1,6 @@
 //! The writes: stage after stage, then the owners. A stage that fails holds up the later ones, so no workload starts without its data.
 
+use super::collect_facts::{RBAC, list_in_namespace};
 use super::decide::{ObjectAction, PlannedObject, is_unfinished};
 use super::owners::OwnerUids;
 use super::{ObjectRestore, UNFINISHED};
@@ -8,6 +9,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::settings::{items, to_text};
 use crate::tools::backup::stored_objects::manifest::CreationStage;
+use crate::tools::backup::stored_objects::select::NAMESPACES;
 use crate::wording::{count_of, list_some};
 use http::Method;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
@@ -274,6 +276,10 @@ impl ObjectRestore {
             ObjectAction::Finish => self.read_live(one).await?,
             ObjectAction::Create => match send_manifest(&self.kube, one, None, "").await {
                 Err(why) if why.code() == 409 && one.is_default_account() => overwrite().await?,
+                // It was missing at the time of the plan. One that we have just made has no RoleBinding yet.
+                Err(why) if why.code() == 409 && self.has_role_bindings(one).await? => {
+                    return Err(KubeError::Refused(format!("somebody else has just created {}", one.stored.key)));
+                }
                 // Our answer was lost, or somebody else was quicker.
                 Err(why) if why.code() == 409 => Some(self.read_live(one).await?)
                     .filter(|live| is_unfinished(live) || one.has_same_content(live))
@@ -291,6 +297,15 @@ impl ObjectRestore {
                 .or_else(|why| if why.code() == 404 { Ok(()) } else { Err(why) }),
             None => Ok(()),
         }
+    }
+
+    /// False for an object that is no namespace.
+    async fn has_role_bindings(&self, one: &PlannedObject) -> Result<bool, KubeError> {
+        let key = &one.stored.key;
+        Ok(key.resource == NAMESPACES
+            && !list_in_namespace(&self.kube, RBAC, "rolebindings", &key.name)
+                .await?
+                .is_empty())
     }
 
     async fn release_volume(&self, volume: &PlannedObject) -> Result<(), KubeError> {
