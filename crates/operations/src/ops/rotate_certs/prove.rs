@@ -1,4 +1,5 @@
 //! Asks each port which keys it accepts. A port that also accepts a stranger, or nobody, proves nothing, and is not counted.
+//! One that accepts a stranger is named.
 
 use super::context::RotateContext;
 use super::key_store::{KeyStore, NewKey};
@@ -12,7 +13,7 @@ use crate::facts::certs::rotation::KeyPurpose;
 use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::{node, settings};
-use crate::wording::count_of;
+use crate::wording::{count_of, list_some};
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
@@ -22,6 +23,7 @@ use kopsrun_cluster::pki::port_certificate::{ProbeIdentity, server_certificate, 
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -94,6 +96,22 @@ fn list_ports(machine: MachineModel, has_kubernetes: bool) -> Vec<TlsPort> {
     ports
 }
 
+/// What a port has shown about one key.
+enum PortVerdict {
+    Proves,
+    AcceptsNobody,
+    AcceptsStrangers,
+}
+
+/// What the ports of one host have shown.
+#[derive(Default)]
+struct HostProof {
+    /// For each port that proves something, the indexes of those probes.
+    ports: Vec<Vec<usize>>,
+    /// The ports that let anybody in, as `kubelet on node4, port 10250`.
+    open_ports: BTreeSet<String>,
+}
+
 /// Three clients that differ only in who has signed for them.
 struct KeyProbe<'a> {
     change: KeySuccession<'a>,
@@ -119,13 +137,13 @@ impl KeyProbe<'_> {
             })
     }
 
-    /// Whether the port is a proof. An error: it is not as the phase should have left it.
+    /// An error: the port is not as the phase should have left it.
     async fn ask_port(
         &self,
         remote: &RemoteHost,
         port: &TlsPort,
         phase: TrustPhase,
-    ) -> Result<bool, String> {
+    ) -> Result<PortVerdict, String> {
         let place = format!(
             "{} on {}, port {},",
             port.kind.program(),
@@ -160,12 +178,13 @@ impl KeyProbe<'_> {
         let key = self.change.key.describe();
         match phase {
             _ if !is_open => Err(format!("{place} doesn't answer")),
-            _ if stranger => Ok(false),
+            _ if stranger => Ok(PortVerdict::AcceptsStrangers),
             TrustPhase::Drop if retiring => Err(format!("{place} still accepts {key}")),
             _ if retiring && !successor => {
                 Err(format!("{place} doesn't accept the successor of {key}"))
             }
-            _ => Ok(successor),
+            _ if successor => Ok(PortVerdict::Proves),
+            _ => Ok(PortVerdict::AcceptsNobody),
         }
     }
 }
@@ -274,16 +293,15 @@ impl RotateContext {
         }))
     }
 
-    /// For each port of the host that proves something, the indexes of those probes.
     async fn ask_host(
         &self,
         host: &str,
         probes: &[KeyProbe<'_>],
         phase: TrustPhase,
-    ) -> Result<Vec<Vec<usize>>, StepFailure> {
+    ) -> Result<HostProof, StepFailure> {
         let remote = self.cx.site.host(host).await?;
-        let (mut proofs, is_control_plane) =
-            (Vec::new(), self.identify_host(host).roles.control_plane);
+        let is_control_plane = self.identify_host(host).roles.control_plane;
+        let mut proof = HostProof::default();
         for port in list_ports(read_machine(&remote).await?, self.has_kubernetes) {
             let mut proven = Vec::new();
             for (index, probe) in probes
@@ -295,16 +313,26 @@ impl RotateContext {
                 let late = |why| {
                     StepFailure::new(why).hint("look for a file with CAs in that component's settings that was not changed")
                 };
-                let is_proof = self
+                let verdict = self
                     .cx
                     .wait()
                     .until("the ports", (Duration::from_secs(1), LIMIT), look, late)
                     .await?;
-                proven.extend(is_proof.then_some(index));
+                match verdict {
+                    PortVerdict::Proves => proven.push(index),
+                    PortVerdict::AcceptsNobody => {}
+                    PortVerdict::AcceptsStrangers => {
+                        proof.open_ports.insert(format!(
+                            "{} on {host}, port {}",
+                            port.kind.program(),
+                            port.number
+                        ));
+                    }
+                }
             }
-            proofs.extend((!proven.is_empty()).then_some(proven));
+            proof.ports.extend((!proven.is_empty()).then_some(proven));
         }
-        Ok(proofs)
+        Ok(proof)
     }
 
     /// After [`TrustPhase::Trust`] or [`TrustPhase::Drop`].
@@ -316,13 +344,11 @@ impl RotateContext {
                 None => self.prepare_tokens(change, &state.store).await?,
             });
         }
-        let ports = try_join_hosts(
-            self.list_hosts()
-                .map(|host| self.ask_host(host, &probes, phase))
-                .collect(),
-        )
-        .await?
-        .concat();
+        let each = self
+            .list_hosts()
+            .map(|host| self.ask_host(host, &probes, phase));
+        let proofs = try_join_hosts(each.collect()).await?;
+        let ports: Vec<&Vec<usize>> = proofs.iter().flat_map(|proof| &proof.ports).collect();
         let (count, (stays, leaves)) =
             (count_of(ports.len(), "port"), self.options.goal.name_keys());
         let mut sentences = vec![match phase {
@@ -335,11 +361,18 @@ impl RotateContext {
         let unproven = state.record.keys.iter().filter(|key| {
             ports
                 .iter()
+                .copied()
                 .flatten()
                 .all(|index| probes[*index].change.key != *key)
         });
         sentences
             .extend(unproven.map(|key| format!("NOT CHECKED on any port: {}", key.describe())));
+        let open_ports = list_some(proofs.iter().flat_map(|proof| &proof.open_ports));
+        if phase == TrustPhase::Drop && !open_ports.is_empty() {
+            sentences.push(format!(
+                "these accept any client, and so the {leaves} keys too: {open_ports}"
+            ));
+        }
         Ok(sentences.join("; "))
     }
 }
