@@ -21,7 +21,7 @@ pub enum DriftState {
     Drift,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub struct DriftSnapshot {
     /// None before the first comparison has ended.
     pub at: Option<Timestamp>,

@@ -1,13 +1,15 @@
-//! What viewers see of runs and schedules. It is built from the fields that are listed here, so a new field stays hidden.
+//! What viewers see of runs, schedules and drift. It is built from the fields that are listed here, so a new field stays hidden.
 //!
 //! Messages, notes and command lines are left out: any of them can quote a task's output or a password.
 
+use super::drift_cache::DriftSnapshot;
 use super::http::users::{AuthenticatedUser, UserRole};
 use super::run_details::RunRow;
 use super::scheduler::JobResult;
 use super::service::ScheduleStatus;
 use jiff::Timestamp;
 use kopsrun_journal::{EventRecord, RunEvent, shorten_line};
+use kopsrun_operations::ops::apply::{ClusterDrift, DifferenceKind, HostDifference};
 use serde::{Deserialize, Serialize};
 
 /// A line of a run's record. The names are those of [`RunEvent`].
@@ -108,6 +110,43 @@ pub(crate) fn records(all: &[EventRecord]) -> Vec<EventRecord> {
         .collect()
 }
 
+/// The latest comparison as this user may see it.
+pub(crate) fn drift(user: &AuthenticatedUser, latest: &DriftSnapshot) -> DriftSnapshot {
+    let mut shown = latest.clone();
+    if user.role == UserRole::Viewer {
+        shown.drift = hide_values(shown.drift);
+    }
+    shown
+}
+
+/// A setting's value may be a URL with a password, and a problem or a note may quote one.
+fn hide_values(drift: ClusterDrift) -> ClusterDrift {
+    let hide = |one: HostDifference| match one.kind {
+        DifferenceKind::Configure | DifferenceKind::Manual => HostDifference {
+            text: "settings differ; an operator sees which".to_owned(),
+            ..one
+        },
+        DifferenceKind::Create
+        | DifferenceKind::Encrypt
+        | DifferenceKind::Endpoint
+        | DifferenceKind::Join
+        | DifferenceKind::Relabel
+        | DifferenceKind::Remove
+        | DifferenceKind::Renew
+        | DifferenceKind::Upgrade => one,
+    };
+    let mut differences: Vec<HostDifference> = drift.differences.into_iter().map(hide).collect();
+    differences.dedup();
+
+    let problem = (!drift.problems.is_empty())
+        .then(|| "the comparison has problems; an operator sees which".to_owned());
+    ClusterDrift {
+        differences,
+        problems: problem.into_iter().collect(),
+        notes: Vec::new(),
+    }
+}
+
 /// The schedules as this user may see them.
 pub(crate) fn schedules(user: &AuthenticatedUser, all: Vec<ScheduleStatus>) -> Vec<ScheduleStatus> {
     match user.role {
@@ -135,5 +174,30 @@ fn schedule(status: ScheduleStatus) -> ScheduleStatus {
         running: status.running,
         paused: status.paused,
         history: status.history.into_iter().map(result).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_viewer_sees_no_value_of_a_setting() {
+        let text = "--oidc-issuer-url=https://a:hunter2@example.org".to_owned();
+        let difference = |kind| HostDifference {
+            host: "node1".to_owned(),
+            kind,
+            text: text.clone(),
+        };
+        let shown = hide_values(ClusterDrift {
+            differences: [DifferenceKind::Configure, DifferenceKind::Manual]
+                .map(difference)
+                .into(),
+            problems: vec![text.clone()],
+            notes: vec![text.clone()],
+        });
+
+        assert_eq!((shown.differences.len(), shown.problems.len()), (2, 1));
+        assert!(!format!("{shown:?}").contains("hunter2"));
     }
 }

@@ -2,7 +2,9 @@
 
 use super::{ApiResult, answer, raw};
 use crate::cluster_cache::ClusterSnapshot;
+use crate::http::users::AuthenticatedUser;
 use crate::service::{ApiError, ClusterService};
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use std::sync::Arc;
@@ -33,8 +35,12 @@ pub async fn certificates(State(cluster_service): State<Arc<ClusterService>>) ->
     Ok(answer(&latest_snapshot(&cluster_service)?.certificates))
 }
 
-pub async fn drift(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(cluster_service.drift_cache.latest().as_ref()))
+pub async fn drift(
+    State(cluster_service): State<Arc<ClusterService>>,
+    Extension(user): Extension<AuthenticatedUser>,
+) -> ApiResult {
+    let latest = cluster_service.drift_cache.latest();
+    Ok(answer(&crate::viewer::drift(&user, &latest)))
 }
 
 pub async fn backups(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {

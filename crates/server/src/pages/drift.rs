@@ -9,7 +9,7 @@ use minijinja::value::Serde;
 
 pub(super) async fn show(page: PageRequest) -> Response {
     let service = &page.service;
-    let seen = service.drift_cache.latest();
+    let seen = crate::viewer::drift(&page.user, &service.drift_cache.latest());
     let mut schedules = service.schedules.iter();
     let runs = service
         .list_runs(5, false, &page.user)
@@ -24,7 +24,7 @@ pub(super) async fn show(page: PageRequest) -> Response {
         drift.describe_differences()
     };
     let values = context! {
-        seen => Serde(seen.as_ref()),
+        seen => Serde(&seen),
         lines => describe(false),
         manual => describe(true),
         is_outdated => change.is_some_and(|at| service.drift_cache.refresh_after(at)),
