@@ -30,7 +30,7 @@ const AGENT_STATE_LIMIT: usize = 8192;
 
 /// Root on any node has the token of an agent, and whoever can make a pod can read the Secrets of its namespace.
 pub fn needs_own_namespace(settings: &HealSettings, wanted: &DeploymentOptions) -> bool {
-    wanted.agent || settings.mode == HealMode::Act && checks_pods(settings)
+    wanted.agent || starts_test_pods(settings)
 }
 
 /// # Errors
@@ -48,6 +48,10 @@ pub fn check_namespace(settings: &HealSettings, wanted: &DeploymentOptions) -> R
         "{subject} a namespace that nothing else uses, not {}: set `namespace` to a name that begins with {OWN_NAMESPACE}",
         settings.namespace
     ))
+}
+
+fn starts_test_pods(settings: &HealSettings) -> bool {
+    settings.mode == HealMode::Act && checks_pods(settings)
 }
 
 fn checks_pods(settings: &HealSettings) -> bool {
@@ -303,7 +307,7 @@ fn own_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> 
         rules.push(create_state);
         rules.extend(one("coordination.k8s.io", "leases", lease));
     }
-    if settings.mode == HealMode::Act && checks_pods(settings) {
+    if starts_test_pods(settings) {
         rules.push(rule("", &["pods"], &["create", "delete"]));
     }
     rules

@@ -231,11 +231,11 @@ impl AgentState {
 fn read_with_agents(map: Option<&ConfigMap>, own: Option<&str>) -> Result<FleetState, String> {
     let mut fleet_state = read_shared(map)?;
     for (key, text) in map.iter().flat_map(|map| map.data.iter().flatten()) {
+        let Some(name) = key.strip_prefix(AGENT_KEY) else {
+            continue;
+        };
         // One agent's invalid text must not stop the others.
-        let (Some(name), Ok(agent)) = (
-            key.strip_prefix(AGENT_KEY),
-            serde_json::from_str::<AgentState>(text),
-        ) else {
+        let Ok(agent) = serde_json::from_str::<AgentState>(text) else {
             continue;
         };
         fleet_state
