@@ -150,28 +150,31 @@ async fn write_stage((restore, stage): &RestoreStage) -> Result<String, StepFail
         .write_all(objects.clone(), |one| restore.write_object(one))
         .await?;
 
-    // Until its controller has counted, a new quota limits nothing.
-    for quota in objects
-        .into_iter()
-        .filter(|one| one.stored.key.resource == "resourcequotas")
-    {
-        let key = &quota.stored.key;
-        let look = async || {
-            let live = restore.read_live(quota).await?;
-            let is_counted = live["status"]["hard"] == live["spec"]["hard"];
-            Ok(is_counted.then_some(()).ok_or_else(String::new))
-        };
-        let late = |_| {
-            StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))
-                .hint("check kube-controller-manager: kopsrun status")
-        };
-        restore
-            .cx
-            .wait()
-            .until(&format!("{key} to be counted"), PATIENCE, look, late)
-            .await?;
+    for one in objects {
+        if one.stored.key.resource == "resourcequotas" {
+            wait_for_quota(restore, one).await?;
+        }
     }
     Ok(written)
+}
+
+/// Until its controller has counted, a new quota limits nothing.
+async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Result<(), StepFailure> {
+    let key = &quota.stored.key;
+    let look = async || {
+        let live = restore.read_live(quota).await?;
+        let is_counted = live["status"]["hard"] == live["spec"]["hard"];
+        Ok(is_counted.then_some(()).ok_or_else(String::new))
+    };
+    let late = |_| {
+        StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))
+            .hint("check kube-controller-manager: kopsrun status")
+    };
+    restore
+        .cx
+        .wait()
+        .until(&format!("{key} to be counted"), PATIENCE, look, late)
+        .await
 }
 
 async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
