@@ -417,8 +417,8 @@ fn check_self_contained(
     let has_bucket = stores.iter().any(|store| store.name().starts_with("s3://"));
     if has_bucket && let Some(name) = AWS.into_iter().find(|name| is_set(name)) {
         return Err(refuse(name)
-.hint("put the keys in ~/.aws/credentials, and region, endpoint_url and ca_bundle in ~/.aws/config")
-.hint("then unset the AWS_* variables and run this command again"));
+            .hint("put the keys in ~/.aws/credentials, and region, endpoint_url and ca_bundle in ~/.aws/config")
+            .hint("then unset the AWS_* variables and run this command again"));
     }
     if let Some((name, option)) = LOGIN_VARIABLES.into_iter().find(|(name, _)| is_set(name)) {
         return Err(refuse(name).hint(format!(
