@@ -144,6 +144,9 @@ impl PemSection {
     }
 }
 
+/// How a JWT begins: `{"alg"` in base64.
+pub(crate) const JWT_START: &str = "eyJhbGci";
+
 /// In the order of the file. A kubeconfig may be YAML or JSON.
 pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
     let text = str::from_utf8(content).unwrap_or_default();

@@ -16,6 +16,19 @@ pub(crate) enum ContainerRuntime {
     Docker,
 }
 
+/// Returns whether a runtime listens at this CRI endpoint by default. `/var/run` is a link to `/run`.
+pub(crate) fn is_usual_socket(endpoint: &str) -> bool {
+    let path = endpoint
+        .trim_start_matches("unix://")
+        .trim_start_matches("/var");
+    [
+        "/run/containerd/containerd.sock",
+        "/run/crio/crio.sock",
+        "/run/cri-dockerd.sock",
+    ]
+    .contains(&path)
+}
+
 impl ContainerRuntime {
     /// In the order in which they start.
     pub(crate) fn components(self) -> &'static [ComponentKind] {

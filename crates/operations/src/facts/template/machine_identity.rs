@@ -30,7 +30,7 @@ pub(crate) struct RewrittenFile {
     pub(crate) leftovers: Vec<(usize, &'static str)>,
 }
 
-pub(crate) fn has_provider_id(line: &str) -> bool {
+fn has_provider_id(line: &str) -> bool {
     let values = ["providerID:", "--provider-id"]
         .iter()
         .filter_map(|key| line.split_once(key));

@@ -8,7 +8,7 @@ use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups, host_files};
 use crate::facts::api_route::endpoint_change::EndpointChange;
-use crate::facts::certs::credential_file::{PemBlock, parse_sections};
+use crate::facts::certs::credential_file::{JWT_START, PemBlock, parse_sections};
 use crate::facts::host::has_path;
 use crate::facts::machine::{check_node_layout, list_named_files};
 use crate::facts::node::rewrite_settings::{NodeNames, read_node_names};
@@ -84,6 +84,11 @@ pub(crate) struct TemplateNode {
 }
 
 impl TemplateNode {
+    /// Returns whether its host is a control-plane node, whatever role it was read for.
+    pub(crate) fn is_on_control_plane(&self) -> bool {
+        self.is_plane == self.has_same_role
+    }
+
     /// The new kubelet can't ask the API server that it replaces. Where that address goes `for_good`, no other kubeconfig may either.
     pub(crate) fn follow(&mut self, change: &EndpointChange, for_good: bool) {
         self.kubeconfig = change.apply(&self.kubeconfig);
@@ -275,7 +280,7 @@ fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
 fn has_token(text: &str) -> bool {
     let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
     lines.any(|line| line.starts_with("token: "))
-        || ["eyJhbGci", "\"token\":", "EncryptionConfiguration"]
+        || [JWT_START, "\"token\":", "EncryptionConfiguration"]
             .iter()
             .any(|mark| text.contains(mark))
 }

@@ -5,7 +5,7 @@ use super::key_store::KeyOnHost;
 use super::phase::TrustPhase;
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::certs::credential_file::PemBlock;
+use crate::facts::certs::credential_file::{JWT_START, PemBlock};
 use crate::facts::certs::rotation::KeyPurpose;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
@@ -14,6 +14,7 @@ use crate::tools::sign_certs;
 use crate::wording::list_some;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use constcat::concat;
 use k8s_openapi::api::core::v1::{KeyToPath, Pod, VolumeProjection};
 use kopsrun_cluster::machine::ComponentKind::Kubelet;
 use kopsrun_cluster::quote;
@@ -33,7 +34,7 @@ const REREAD: Duration = Duration::from_secs(60);
 const REFRESH: Duration = Duration::from_secs(180);
 
 /// A regular expression for the first part of a JWT.
-const HEADER: &str = "^eyJhbGci[A-Za-z0-9_-]+";
+const HEADER: &str = concat!("^", JWT_START, "[A-Za-z0-9_-]+");
 
 /// The `kid` that Kubernetes gives to the tokens of this key.
 fn format_key_id(public: &PemBlock) -> String {
@@ -44,7 +45,7 @@ fn format_key_id(public: &PemBlock) -> String {
 pub(super) fn has_token_of(text: &str, public: &PemBlock) -> bool {
     let words =
         text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
-    let headers = words.filter(|word| word.starts_with("eyJhbGci"));
+    let headers = words.filter(|word| word.starts_with(JWT_START));
     let mut headers = headers.filter_map(|word| {
         serde_json::from_slice::<Json>(&URL_SAFE_NO_PAD.decode(word).ok()?).ok()
     });

@@ -7,6 +7,7 @@ use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
+use crate::facts::template::container_runtime;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::{is_local, url_host};
 use crate::facts::{node, proxy};
@@ -167,8 +168,7 @@ impl JoinContext {
             ))
         })?;
         // On a worker that is its balancer, on a control plane its own API server.
-        let of_plane = groups::control_plane_hosts(&self.cx.site).contains(&self.peer.remote.name);
-        if of_plane && !has_own && is_local(&cluster.server) {
+        if self.peer.is_on_control_plane() && !has_own && is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
         Ok(cluster)
@@ -192,15 +192,7 @@ impl JoinContext {
 /// to be a usual one, or stand in the template's settings, which are compared with another node's.
 pub(super) fn socket(node: &Node, template: &TemplateNode) -> Option<String> {
     let socket = node.metadata.annotations.as_ref()?.get(SOCKET)?;
-    let path = socket
-        .trim_start_matches("unix://")
-        .trim_start_matches("/var");
-    let is_usual = [
-        "/run/containerd/containerd.sock",
-        "/run/crio/crio.sock",
-        "/run/cri-dockerd.sock",
-    ]
-    .contains(&path);
+    let is_usual = container_runtime::is_usual_socket(socket);
     let is_configured = template.files.values().any(|file| {
         let text = String::from_utf8_lossy(file.bytes.expose());
         text.lines()

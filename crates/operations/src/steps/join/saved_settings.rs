@@ -55,7 +55,7 @@ impl SavedSettings {
     ) -> Result<Self, StepFailure> {
         let hosts = [&old.node, &template.remote.name];
         // The only worker has a control-plane node as its template.
-        let is_template_control_plane = template.is_plane || !template.has_same_role;
+        let is_template_control_plane = template.is_on_control_plane();
         let mut sets = kopsrun_backup::list(&site.backups)?.sets;
         // A set from after the machine was lost may have its empty successor. A worker's files never reach a control-plane node.
         sets.retain(|set| {
