@@ -506,6 +506,15 @@ impl HostLink {
         }
     }
 
+    /// A connection to a Unix socket of the host, made by `user` or else by the login user.
+    pub async fn connect_socket(
+        &self,
+        path: &str,
+        user: Option<host::BecomeUser>,
+    ) -> Result<HostTunnel, LinkError> {
+        self.0.agent().await?.open_socket(path, user).await
+    }
+
     /// A subsystem of the host's sshd, as `sftp`.
     pub async fn subsystem(&self, name: &str) -> Result<HostTunnel, LinkError> {
         let none = |message: String, hint: &str| LinkError::Config {

@@ -1,12 +1,12 @@
-//! A TCP connection that the agent makes: one task, with credit in both directions. One that nobody reads holds up no other task.
+//! A connection that the agent makes: one task, with credit in both directions. One that nobody reads holds up no other task.
 
 use super::{CancelGuard, FetchedBytes, RemoteAgent, SharedAgent};
 use crate::error::LinkError;
 use crate::pool::HostTunnel;
 use crate::ssh::lock;
-use host::ModuleTask;
 use host::compression::CompressionChoice;
 use host::wire::{ControlMessage, Frame, MAX_DATA};
+use host::{BecomeUser, ModuleTask};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
@@ -34,26 +34,44 @@ impl RemoteAgent {
         .1
     }
 
-    /// Returns when the connection stands.
+    /// A TCP connection. Returns when it stands.
     pub(crate) async fn open_tunnel(
         self: Arc<Self>,
         address: &str,
         port: u16,
     ) -> Result<HostTunnel, LinkError> {
+        let mut task = connect_task(address);
+        task.args.insert("port".to_owned(), port.into());
+        self.relay(task, &format!("{address}:{port}")).await
+    }
+
+    /// A connection to a Unix socket, made by `user`. Returns when it stands.
+    pub(crate) async fn open_socket(
+        self: Arc<Self>,
+        path: &str,
+        user: Option<BecomeUser>,
+    ) -> Result<HostTunnel, LinkError> {
+        let task = ModuleTask {
+            escalate: user,
+            ..connect_task(path)
+        };
+        self.relay(task, path).await
+    }
+
+    /// `target` is for messages.
+    async fn relay(
+        self: Arc<Self>,
+        task: ModuleTask,
+        target: &str,
+    ) -> Result<HostTunnel, LinkError> {
         let failed = |reason: &str| LinkError::Tunnel {
             host: self.shared.host.clone(),
-            address: format!("{address}:{port}"),
+            address: target.to_owned(),
             reason: format!("no connection ({reason:.200})"),
         };
         let place = Arc::clone(&self.tunnels).try_acquire_owned();
         let place = place.map_err(|_| failed("too many tunnels are open"))?;
         let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let mut task = ModuleTask {
-            module: "_connect".to_owned(),
-            ..ModuleTask::default()
-        };
-        task.args.insert("address".to_owned(), address.into());
-        task.args.insert("port".to_owned(), port.into());
         let (sender, mut data) = mpsc::unbounded_channel();
         let (guard, reply) = self.begin(task, Arc::new(()), Some(sender)).await?;
         // The first byte only says that the connection stands.
@@ -81,6 +99,15 @@ impl RemoteAgent {
         });
         Ok(Box::new(tokio::io::join(reader, writer)))
     }
+}
+
+fn connect_task(address: &str) -> ModuleTask {
+    let mut task = ModuleTask {
+        module: "_connect".to_owned(),
+        ..ModuleTask::default()
+    };
+    task.args.insert("address".to_owned(), address.into());
+    task
 }
 
 async fn wait_for_drop(mut pipe: ReadHalf<DuplexStream>) {

@@ -76,7 +76,7 @@ pub(super) fn list_disabled_plugins(minor: u32) -> Vec<&'static str> {
 }
 
 /// Below the ports of Services and of outgoing connections.
-pub(super) fn choose_port() -> u16 {
+fn choose_port() -> u16 {
     20_000 + (jiff::Timestamp::now().subsec_microsecond() % 10_000) as u16
 }
 

@@ -1,7 +1,7 @@
 # Functions for the scripts of a trial start. They run in the temporary etcd's directory, with a network, mounts and processes of their own.
 # shellcheck shell=sh disable=SC2154
 
-# The first process. systemd-socket-activate has given it a port of the host, which is the only way in.
+# The first process. systemd-socket-activate has given it a Unix socket in this directory, which is the only way in.
 serve() { # names of the programs
   ip link set lo up || ifconfig lo up || exit 1
   for name; do

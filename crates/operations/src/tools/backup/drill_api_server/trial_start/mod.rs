@@ -2,6 +2,9 @@
 //!
 //! They run on a control-plane node, with its flags and files, in a network namespace that has only loopback. The live etcd is never
 //! used: an API server writes to it when it starts.
+//!
+//! The API server signs tokens with the cluster's key, and runs without admission policies. So only root can reach it: through a Unix
+//! socket in the private directory, never through a port of the node.
 
 mod command;
 mod objects;
@@ -28,7 +31,7 @@ use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, KubeIdentity};
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
-use kopsrun_cluster::{ReleaseVersion, RemoteHost};
+use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use kopsrun_connection::HostTunnel;
 use kopsrun_safe_types::secret::Secret;
 use programs::TrialProgram;
@@ -259,7 +262,7 @@ impl TrialStart {
         .await?;
         let version = self.write_files(etcd, &directory).await?;
         let limit = START + Duration::from_secs(data.size >> 20);
-        let trial = self.start_api_server(&directory, limit, wait).await?;
+        let trial = self.start_api_server(etcd, &directory, limit, wait).await?;
         directory
             .run_script(": >kube-controller-manager.go; : >kube-scheduler.go")
             .await?;
@@ -357,6 +360,7 @@ impl TrialStart {
     /// Returns when it is ready.
     async fn start_api_server(
         &self,
+        etcd: &NodeEtcd,
         directory: &EtcdDirectory,
         limit: Duration,
         wait: WaitControl<'_>,
@@ -365,18 +369,16 @@ impl TrialStart {
             .map(ComponentKind::program)
             .join(" ");
         directory.run_script(": >kube-apiserver.go").await?;
-        let mut port = launch::choose_port();
-        while self.remote.connect_port("127.0.0.1", port).await.is_ok() && port < 30_000 {
-            port += 1;
-        }
+        let socket = format!("{}/api.socket", etcd.dir);
         let command = format!(
-            "systemd-socket-activate --listen 127.0.0.1:{port} unshare --net --mount --pid --fork --kill-child --mount-proc \
-             sh -c '. ./functions.sh; serve {names}'"
+            "systemd-socket-activate --listen {} unshare --net --mount --pid --fork --kill-child --mount-proc \
+             sh -c '. ./functions.sh; serve {names}'",
+            quote(&socket)
         );
         launch::supervise(directory, &command).await?;
         let access = Arc::new(TrialAccess {
             remote: self.remote.clone(),
-            port,
+            socket,
         });
         let look = async || {
             self.require_running(directory).await?;
@@ -448,7 +450,7 @@ impl TrialStart {
 /// Shows the trial start's API server to `KubeClient` as the host's own.
 struct TrialAccess {
     remote: RemoteHost,
-    port: u16,
+    socket: String,
 }
 
 impl HostAccess for TrialAccess {
@@ -460,11 +462,11 @@ impl HostAccess for TrialAccess {
         self.remote.read(path)
     }
 
-    fn connect_port<'a>(
-        &'a self,
-        address: &'a str,
-        _: u16,
-    ) -> BoxFuture<'a, io::Result<HostTunnel>> {
-        self.remote.connect_port(address, self.port)
+    fn connect_port<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<HostTunnel>> {
+        let connect = self
+            .remote
+            .link
+            .connect_socket(&self.socket, self.remote.escalate.clone());
+        Box::pin(async { connect.await.map_err(io::Error::other) })
     }
 }
