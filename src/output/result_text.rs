@@ -74,6 +74,7 @@ fn colour(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
+    /// Proves docs/security.md: "A host cannot manipulate your terminal".
     #[test]
     fn a_terminal_gets_colours_and_nothing_else_that_it_obeys() {
         let fine = "a\tb\n\x1b[0;32mgreen\x1b[0m größe";

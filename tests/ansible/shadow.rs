@@ -139,6 +139,7 @@ const SIDE_EFFECTS: &str = r#"
       raw: touch out/handler
 "#;
 
+/// Proves docs/security.md: "A recording of Ansible is data, and its replay touches nothing".
 #[test]
 fn a_replay_agrees_and_touches_nothing() {
     let project = ShadowProject::new(SIDE_EFFECTS);
@@ -285,6 +286,7 @@ const SECRETS: &str = r#"
       when: secret is changed
 "#;
 
+/// Proves docs/security.md: "A recording of Ansible is data, and its replay touches nothing".
 #[test]
 fn secrets_stay_hidden_and_the_recording_is_data() {
     let project = ShadowProject::new(SECRETS);

@@ -205,6 +205,7 @@ fn with_share() -> (ControllerHome, PathBuf, String) {
     (home, share, set)
 }
 
+/// Proves docs/security.md: "A set was made by a trusted controller".
 #[test]
 fn a_directory_of_sets_is_as_foreign_as_a_store() {
     let (home, share, set) = with_share();
@@ -258,6 +259,7 @@ fn a_directory_of_sets_is_as_foreign_as_a_store() {
     home.says(&format!("backup verify {set}"), 2, "it is not signed");
 }
 
+/// Proves docs/security.md: "A set was made by a trusted controller".
 #[test]
 fn a_manifest_without_its_place_or_its_files_is_no_set() {
     let (home, share, set) = with_share();

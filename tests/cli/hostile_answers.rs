@@ -16,6 +16,7 @@ fn with_liar(case: WrongInput, facts: &str) -> WrongInput {
     case
 }
 
+/// Proves docs/security.md: "A host cannot change how hosts are reached, or as which user".
 #[test]
 fn the_answer_to_one_item_doesnt_say_how_the_next_connects() {
     let case = tasks("    - {lie: {}, loop: [1, 2], timeout: 60}\n");
@@ -27,6 +28,7 @@ fn the_answer_to_one_item_doesnt_say_how_the_next_connects() {
     assert!(!case.path().join("proof").exists());
 }
 
+/// Proves docs/security.md: "A host cannot change how hosts are reached, or as which user".
 #[test]
 fn facts_dont_replace_the_variables_that_settings_are_made_of() {
     let inventory = "all: {hosts: {a: {way: local, ansible_connection: '{{ [way, hostvars.a.way, vars.way] | max }}', ansible_ssh_executable: '{{ ssh | default(omit) }}'}}}";
@@ -47,6 +49,7 @@ fn lint_runs_no_program_of_the_repository() {
     assert!(case.path().join("proof").exists(), "the trap works");
 }
 
+/// Proves docs/security.md: "A host cannot use `..` to reach other files on the controller".
 #[test]
 fn a_host_doesnt_climb_to_other_files_of_the_controller() {
     let said = |words: &str, task: &str| {
@@ -73,6 +76,7 @@ fn a_host_doesnt_climb_to_other_files_of_the_controller() {
     }
 }
 
+/// Proves docs/security.md: "A host cannot supply playbook code".
 #[test]
 fn pulled_files_are_data() {
     let case = tasks(
@@ -84,6 +88,7 @@ fn pulled_files_are_data() {
     assert!(!case.path().join("proof").exists());
 }
 
+/// Proves docs/security.md: "A host cannot manipulate your terminal".
 #[test]
 fn a_host_doesnt_move_the_cursor_of_a_terminal() {
     let case = tasks("    - command: sh say\n").add("say", r"printf '\033[2Jgone'; exit 1");
@@ -131,6 +136,7 @@ fn is_run(attack: &str, used: &str) -> bool {
     case.path().join("proof").exists()
 }
 
+/// Proves docs/security.md: "A host's text is never evaluated as a template, condition or expression".
 #[test]
 fn a_hosts_text_runs_in_no_lookup() {
     let terms = [
@@ -156,6 +162,7 @@ fn a_hosts_text_runs_in_no_lookup() {
     assert!(is_run(">proof", asked), "the trap works");
 }
 
+/// Proves docs/security.md: "A host's text is never evaluated as a template, condition or expression".
 #[test]
 fn a_hosts_text_runs_in_no_keyword() {
     let schema = kopsrun::language::playbook::schema();
@@ -197,6 +204,7 @@ fn a_hosts_text_runs_in_no_keyword() {
     }
 }
 
+/// Proves docs/security.md: "Root on a worker does not get a place in your groups".
 #[test]
 fn a_host_doesnt_choose_among_the_groups_of_the_inventory() {
     let inventory = "all: {vars: {ansible_connection: local}, hosts: {a: }, children: {kube_control_plane: {hosts: {b: }}, calico_rr: , os_Debian: }}";
@@ -240,6 +248,7 @@ fn a_host_doesnt_choose_among_the_groups_of_the_inventory() {
     }
 }
 
+/// Proves docs/security.md: "A host cannot manipulate your terminal".
 #[test]
 fn a_log_gets_no_escape_sequences_of_a_host() {
     let case =

@@ -95,6 +95,7 @@ impl LintJob {
     }
 }
 
+/// Proves docs/security.md: "`kopsrun lint` works from a list of what is allowed".
 #[test]
 fn lint_touches_nothing_but_the_repository() {
     let import = |name: &str| format!("- import_playbook: \"{name}\"\n");
@@ -126,6 +127,7 @@ fn lint_touches_nothing_but_the_repository() {
     }
 }
 
+/// Proves docs/security.md: "`kopsrun lint` works from a list of what is allowed".
 #[test]
 fn neither_settings_nor_inventories_widen_lint() {
     let settings =

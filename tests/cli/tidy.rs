@@ -211,6 +211,7 @@ fn actions_of_others_are_named_by_commit() {
 }
 
 /// These crates handle names from hosts, manifests and stores. `Path::join` lets such a name lead anywhere.
+/// Proves docs/security.md: "Names from a host cannot escape their directory".
 #[test]
 fn paths_are_not_joined_with_foreign_text() {
     let is_constant = |argument: &str| {
@@ -284,6 +285,7 @@ fn tests_of_one_crate_use_the_libraries_of_the_workspace() {
 }
 
 /// Trusted text may run programs on the controller. Made of a plain string at run time, it may be a host's.
+/// Proves docs/security.md: "A host's text is never evaluated as a template, condition or expression".
 #[test]
 fn only_parsers_make_trusted_text() {
     let makers = [

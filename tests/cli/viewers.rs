@@ -66,6 +66,7 @@ fn add_operation_events(case: &WrongInput, run: &str) {
     std::fs::write(file, lines).expect("written");
 }
 
+/// Proves docs/security.md: "A viewer sees no messages, task output or options of any run".
 #[test]
 fn no_route_shows_a_viewer_what_runs_have_said() {
     let case = case(&[("site.yml", PLAYBOOK), ("more.yml", "- ping:\n")]);

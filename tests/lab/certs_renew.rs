@@ -293,6 +293,7 @@ fn a_full_disk_costs_no_certificate() {
 }
 
 /// Root on a worker has a CA with the name of etcd's, a look-alike of a member's certificate, and an administrator's that has ended.
+/// Proves docs/security.md: "Root on a worker does not get a say in other hosts' certificates".
 #[test]
 #[ignore = "make test-full"]
 fn a_worker_gets_no_certificate_of_others_renewed() {

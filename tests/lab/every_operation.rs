@@ -128,6 +128,7 @@ fn change_alarm(lab: &TestLab, action: &str) {
 }
 
 /// With kubeadm's layout. The other scenarios here have kubespray's.
+/// Proves docs/security.md: "Root on a worker does not get his CA, flags or files in a rebuilt cluster or a drill".
 #[test]
 fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     let nodes = ["node1", "node2"];

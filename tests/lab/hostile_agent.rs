@@ -161,6 +161,7 @@ fn has_proof(lab: &TestLab, host: &str) -> bool {
     lab.disk(host).join(PROOF.trim_start_matches('/')).exists()
 }
 
+/// Proves docs/security.md: "A host's binaries never run on the controller".
 #[test]
 #[ignore = "make test-full"]
 fn programs_of_nodes_run_on_nodes_only() {

@@ -1,4 +1,5 @@
 //! A host that lies wherever it is asked: nothing that it says runs on the controller, or names a file or another host. Needs root and the lab.
+//! Proves docs/security.md: "A host cannot supply playbook code".
 
 use crate::machines::TestLab;
 

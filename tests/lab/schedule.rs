@@ -7,6 +7,7 @@ const INVENTORY: &str = "all:\n  children:\n    etcd:\n      hosts:\n        nod
 
 /// KubeKey v4: a variable that nobody sets ends its script at once, under `nounset`, and nobody is told. Here the timer runs,
 /// each set is proven, and a failure is counted and told.
+/// Proves docs/security.md: "Root on a worker does not get the SSH key or cloud tokens from kopsrun's pods".
 #[test]
 fn kubekey_never_runs_its_scheduled_backup() {
     let lab = TestLab::of("schedule", &["node1"]);

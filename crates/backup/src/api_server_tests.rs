@@ -144,6 +144,7 @@ fn unit_files_are_found_through_drop_ins_and_environment_files() {
     assert_eq!(found.command.flag("client-ca-file"), Some("/pki/ca.crt"));
 }
 
+/// Proves docs/security.md: "A path in an API server's flags is read only from that host, and is not restored by default".
 #[test]
 fn paths_from_a_host_are_validated_and_limited() {
     for bad in [
@@ -191,6 +192,7 @@ fn paths_from_a_host_are_validated_and_limited() {
     );
 }
 
+/// Proves docs/security.md: "A path in an API server's flags is read only from that host, and is not restored by default".
 #[test]
 fn file_named_only_by_the_host_is_restored_only_on_request() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -266,6 +266,7 @@ async fn put(
 mod tests {
     use super::*;
 
+    /// Proves docs/security.md: "A host's archives deliver only the requested files".
     #[test]
     fn entry_below_a_link_is_detected() {
         let entry = |(path, kind)| -> FileEntry {

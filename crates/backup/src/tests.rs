@@ -307,6 +307,7 @@ fn path_outside_the_archive_is_refused() {
     assert!(error.contains("points outside the archive"), "{error}");
 }
 
+/// Proves docs/security.md: "Root on a worker does not get his CA, flags or files in a rebuilt cluster or a drill".
 #[test]
 fn only_control_plane_archives_supply_cluster_files() {
     let root = tempfile::tempdir().expect("a directory");

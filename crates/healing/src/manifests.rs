@@ -514,6 +514,7 @@ mod tests {
         assert_eq!(texts.next(), Some("{{ .Values.settings | b64enc }}"));
     }
 
+    /// Proves docs/security.md: "Root on a worker does not get the SSH key or cloud tokens from kopsrun's pods".
     #[test]
     fn rights_are_those_that_the_settings_need() {
         let may = |settings: &HealSettings, resource: &str, verb: &str| {

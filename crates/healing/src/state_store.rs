@@ -286,6 +286,7 @@ mod tests {
         serde_json::from_value(json!({ "metadata": metadata })).expect("a node")
     }
 
+    /// Proves docs/security.md: "Root on a worker does not get a say in what the healing daemon does, beyond being unhealthy".
     #[test]
     fn an_incident_comes_only_from_the_ledger_and_ends_with_its_node() {
         let mut state = FleetState::default();

@@ -471,6 +471,7 @@ mod tests {
         assert_eq!(outcome.data["stdout_lines"], serde_json::json!(["a", "b"]));
     }
 
+    /// Proves docs/security.md: "A host's agent cannot exhaust the controller's memory".
     #[test]
     fn few_bytes_dont_become_many_values() {
         let done = |value: &str| format!(r#"{{"done":{{"id":1,"outcome":{{"x":{value}}}}}}}"#);

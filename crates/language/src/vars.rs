@@ -445,6 +445,7 @@ impl DynamicObject for AllVars {
 mod tests {
     use super::*;
 
+    /// Proves docs/security.md: "A host cannot change how hosts are reached, or as which user".
     #[test]
     fn facts_never_say_how_a_host_is_reached() {
         let learned = LearnedVars::default();

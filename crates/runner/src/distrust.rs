@@ -206,6 +206,7 @@ pub(super) fn is_fact_of(module: &str, name: &str) -> bool {
 mod tests {
     use super::is_fact_of;
 
+    /// Proves docs/security.md: "A host cannot set your variables".
     #[test]
     fn modules_return_their_own_facts_only() {
         assert!(is_fact_of("setup", "ansible_distribution") && is_fact_of("_program", "mine"));

@@ -176,6 +176,7 @@ text!(HostPath, "absolute path without `..`");
 mod tests {
     use super::*;
 
+    /// Proves docs/security.md: "Names from a host cannot escape their directory".
     #[test]
     fn names_stay_in_their_directory() {
         for bad in [
@@ -193,6 +194,7 @@ mod tests {
         assert!(FileName::new("node-1.example.tar.zst.age").is_some());
     }
 
+    /// Proves docs/security.md: "Names from a host cannot escape their directory".
     #[test]
     fn paths_of_hosts_stay_below_a_directory() {
         for bad in ["", "etc", "../etc", "/a/../b", "/..", "/a\nb"] {

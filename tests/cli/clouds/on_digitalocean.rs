@@ -217,6 +217,7 @@ async fn a_refusal_is_final() {
 }
 
 /// A node writes its labels and its providerID itself, and this one names its neighbour's.
+/// Proves docs/security.md: "A node cannot direct healing at another machine".
 #[tokio::test]
 async fn a_node_cant_choose_the_machine_of_another() {
     let api = start(2).await;

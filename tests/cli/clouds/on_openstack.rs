@@ -310,6 +310,7 @@ async fn a_machine_of_another_cluster_is_refused() {
 }
 
 /// A node writes its providerID itself, and this one names its neighbour's.
+/// Proves docs/security.md: "A node cannot direct healing at another machine".
 #[tokio::test]
 async fn a_node_cant_choose_the_machine_of_another() {
     let api = start().await;

@@ -114,6 +114,7 @@ fn hash(bytes: &[u8]) -> String {
 
 const SET: &str = "certs-20261121-093000";
 
+/// Proves docs/security.md: "A set was made by a trusted controller".
 #[test]
 fn buckets_hold_copies_that_are_proven() {
     let server = BucketServer::start();

@@ -79,6 +79,7 @@ pub fn an_agent_needs_no_more_than_its_manifests_give(cluster: &KubeCluster) {
 }
 
 /// Root on node4 has the token of its agent.
+/// Proves docs/security.md: "Root on a worker does not get other nodes, or another role, through the healing agent".
 fn an_agents_token_reaches_no_further(cluster: &KubeCluster) {
     let token = token_of_node4(cluster);
     let send = |method: &str, path: &str, body: &str| {

@@ -67,6 +67,7 @@ fn a_lying_api_server_runs_nothing_here(lab: &TestLab) {
 }
 
 /// The first worker of the inventory has a setting that no other has. Then its agent lies too.
+/// Proves docs/security.md: "One host alone cannot control the setup of new nodes".
 fn a_bad_worker_doesnt_shape_a_new_one(lab: &TestLab) {
     let planted = "etc/systemd/system/kubelet.service.d/evil.conf";
     lab.sh("node4", &format!("printf '# -----BEGIN\\n[Service]\\nExecStartPre=/bin/true\\n' | install -D /dev/stdin /{planted}; systemctl daemon-reload"));
@@ -113,6 +114,7 @@ fn a_bad_worker_doesnt_shape_a_new_one(lab: &TestLab) {
 }
 
 /// Who owns a control-plane node can write what clients take for an order to run a program.
+/// Proves docs/security.md: "A host's kubeconfig cannot run programs or read files on the controller".
 fn a_kubeconfig_of_a_host_runs_nothing_here(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let (proof, theirs) = (lab.home().join("ran"), lab.home().join("theirs.conf"));

@@ -172,6 +172,7 @@ mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
+    /// Proves docs/security.md: "Symlinks in a directory store are harmless".
     #[tokio::test]
     async fn links_in_a_store_are_not_followed() {
         let [root, outside] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));

@@ -16,6 +16,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
+    /// Proves docs/security.md: "A host's API server cannot exhaust it either".
     #[tokio::test]
     async fn endless_response_is_refused() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -208,6 +208,7 @@ mod tests {
         request.pem().expect("PEM")
     }
 
+    /// Proves docs/security.md: "A host gets a certificate only for its own name".
     #[test]
     fn request_for_another_subject_is_refused() {
         let own = request("system:nodes", "system:node:node4", &[]);

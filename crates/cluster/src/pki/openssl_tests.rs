@@ -142,6 +142,7 @@ fn reissued_certificates_of_any_style_pass_openssl_verify() {
     }
 }
 
+/// Proves docs/security.md: "Root on a worker does not get a CA, or a hidden group, out of `certs rotate` with a stolen CA key".
 #[test]
 fn a_ca_that_passes_for_a_leaf_gets_a_leaf_as_its_successor() {
     let ca = OpensslCa::new(EC_KEY);

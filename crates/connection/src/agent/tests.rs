@@ -341,6 +341,7 @@ fn refusals_are_told_apart() {
     assert!(error(RefusalKind::SudoNotAllowed).advice()[0].contains("sudoers"));
 }
 
+/// Proves docs/security.md: "A host's agent cannot exhaust the controller's memory".
 #[tokio::test]
 async fn an_agent_that_floods_is_ended() {
     let agent = fake(|mut host| {

@@ -213,6 +213,7 @@ mod tests {
         assert_eq!(served.post("right", vec![b' '; LONGEST + 1]).await, 413);
     }
 
+    /// Proves docs/security.md: "Alerts from other machines need a token".
     #[tokio::test]
     async fn a_public_address_takes_no_alerts_without_a_token() {
         let served = serve_at(false, None).await;

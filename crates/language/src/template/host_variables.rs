@@ -166,6 +166,7 @@ fn expression(dice: &mut StdRng, tails: &[&str]) -> String {
     made
 }
 
+/// Proves docs/security.md: "A host's text is never evaluated as a template, condition or expression".
 #[test]
 #[allow(
     clippy::print_stderr,

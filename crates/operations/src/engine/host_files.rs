@@ -101,6 +101,7 @@ impl AsyncWrite for LimitedBuffer<'_> {
 mod tests {
     use super::*;
 
+    /// Proves docs/security.md: "A host's archives deliver only the requested files".
     #[test]
     fn an_evil_tar_brings_only_what_was_asked_for() {
         let mut tar = tar::Builder::new(Vec::new());
@@ -123,6 +124,7 @@ mod tests {
         assert_eq!(Vec::from_iter(files.expect("read").keys()), ["/etc/ssl/a"]);
     }
 
+    /// Proves docs/security.md: "A host's agent cannot exhaust the controller's memory".
     #[tokio::test]
     async fn certificates_without_an_end_are_refused() {
         use tokio::io::AsyncWriteExt;

@@ -393,6 +393,7 @@ resources:
         assert!(EncryptionFile::parse(FILE.replace("aescbc", "rot13").as_bytes()).is_none());
     }
 
+    /// Proves docs/security.md: "A host cannot direct the API server of a drill".
     #[test]
     fn no_spelling_brings_a_socket_to_an_api_server() {
         let parse = |providers: &str| {

@@ -196,6 +196,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// Proves docs/security.md: "A host's addresses never become trusted inventory text".
     #[test]
     fn members_are_found_on_nodes_and_elsewhere() {
         let node = |name: &str, at: &str, labels| -> Node {

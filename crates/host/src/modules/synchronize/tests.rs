@@ -179,6 +179,7 @@ fn the_order_is_rsyncs() {
     assert_eq!(names, [".", "z", "a", "a/zz", "a/z", "a/z/q", "b", "b/x"]);
 }
 
+/// Proves docs/security.md: "A host cannot use `..` to reach other files on the controller".
 #[test]
 fn another_hosts_list_cannot_replace_the_destination_by_a_link() {
     let dir = tempfile::tempdir().expect("a directory");

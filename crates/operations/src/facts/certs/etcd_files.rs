@@ -256,6 +256,7 @@ mod tests {
     use super::*;
     use crate::facts::certs::test_pki::{TestCertificate, host_files};
 
+    /// Proves docs/security.md: "A path in etcd's settings is read only from that host, and never from a worker".
     #[test]
     fn a_shared_directory_gives_only_what_belongs_to_etcd() {
         let root = TestCertificate::authority("root", None);
@@ -283,6 +284,7 @@ mod tests {
         );
     }
 
+    /// Proves docs/security.md: "A path in etcd's settings is read only from that host, and never from a worker".
     #[test]
     fn etcd_names_only_plain_absolute_paths() {
         let values = [

@@ -345,6 +345,7 @@ mod tests {
         );
     }
 
+    /// Proves docs/security.md: "One host alone cannot control the setup of new nodes".
     #[test]
     fn a_node_that_is_like_no_other_is_known() {
         let good = node("node1", "10.0.0.1", "aa", "QUJD");

@@ -285,6 +285,7 @@ fn on_worker(leaf: LeafCertificate) -> LeafCertificate {
     }
 }
 
+/// Proves docs/security.md: "Root on a worker does not get a say in other hosts' certificates".
 #[test]
 fn a_worker_has_no_say_in_the_certificates_of_others() {
     let [real, forged] = [(); 2].map(|()| pki("etcd-ca", "/etc/ssl/etcd/ssl/ca.pem", 2100));
@@ -322,6 +323,7 @@ fn a_worker_has_no_say_in_the_certificates_of_others() {
     assert_eq!(found.targets[0].places[0].host, "node1");
 }
 
+/// Proves docs/security.md: "Root on a worker does not get new life for another identity's certificate".
 #[test]
 fn a_worker_gets_only_its_own_certificates_renewed() {
     let ca = pki("kubernetes", "/etc/kubernetes/ssl/ca.crt", 2100);

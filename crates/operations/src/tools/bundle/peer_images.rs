@@ -265,6 +265,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// Proves docs/security.md: "One worker node among several cannot choose a new node's images".
     #[test]
     fn one_worker_among_several_is_no_source() {
         let source =
@@ -281,6 +282,7 @@ mod tests {
         assert_eq!(source(&[]), None);
     }
 
+    /// Proves docs/security.md: "One worker node among several cannot choose a new node's images".
     #[test]
     fn an_archive_of_a_worker_brings_no_other_image() {
         let image = ImageName::parse("a.io/proxy:1").expect("a name");
