@@ -207,7 +207,10 @@ async fn data_with_authentication_are_read_and_keep_it() {
     let survivor = TemporaryEtcd::start_from_data_dir(&programs, home, None).await;
     let mut survivor = survivor.expect("started");
     let snapshot = home.join("snapshot.db");
-    survivor.snapshot(&snapshot).await.expect("a snapshot");
+    survivor
+        .snapshot(std::fs::File::create(&snapshot).expect("a file"))
+        .await
+        .expect("a snapshot");
     let without_user = |dir: &std::path::Path| {
         let mut etcdctl = std::process::Command::new(program.with_file_name("etcdctl"));
         etcdctl.args(["--endpoints=unix://client:1", "get", "/canary"]);

@@ -362,9 +362,9 @@ fn no_script_searches_processes() {
         .expect("grep");
     let found = String::from_utf8_lossy(&found.stdout);
     let files = BTreeSet::from_iter(found.lines().filter_map(|path| path.rsplit("/src/").next()));
-    // The drill's watchdog outlives the agent, and goes by the working directory.
+    // The watchdogs of a drill outlive kopsrun, and go by the working directory.
     assert_eq!(
         files,
-        BTreeSet::from(["tools/backup/drill_api_server/launch.rs"])
+        BTreeSet::from(["plain_data.rs", "tools/backup/drill_api_server/launch.rs"])
     );
 }

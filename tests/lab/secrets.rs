@@ -14,7 +14,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Tasks that handle secrets in the ways that people use, some of which fail.
 const PLAYBOOK: &str = r#"
@@ -312,6 +312,83 @@ fn secrets_are_nowhere_to_be_found() {
         fs::read_to_string(disk.join("root/meant")).expect("a file"),
         vaulted
     );
+}
+
+/// Kills the command with all its process group, at a random moment in each tenth of `duration`. Returns how often it still ran.
+fn kill_and_search(
+    lab: &TestLab,
+    words: &[&str],
+    duration: Duration,
+    secrets: &SecretSearch,
+) -> usize {
+    let mut kills = 0;
+    for tenth in 0..10 {
+        let moment = duration.mul_f64((f64::from(tenth) + rand::rng().random::<f64>()) / 10.0);
+        let mut command = lab.command(words);
+        let mut child = command
+            .env("TMPDIR", lab.home())
+            .process_group(0)
+            .spawn()
+            .expect("kopsrun starts");
+        std::thread::sleep(moment);
+        let group = rustix::process::Pid::from_child(&child);
+        rustix::process::kill_process_group(group, rustix::process::Signal::KILL).expect("a group");
+        kills += usize::from(child.wait().expect("it ends").signal().is_some());
+
+        // The watchdog of a temporary etcd needs a moment.
+        let search = || {
+            [lab.home(), Path::new("/dev/shm")]
+                .map(|place| secrets.below(place, &[]))
+                .concat()
+        };
+        let began = Instant::now();
+        while !search().is_empty() && began.elapsed() < Duration::from_secs(10) {
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        assert_eq!(search(), [], "{words:?} was killed after {moment:?}");
+    }
+    kills
+}
+
+/// Proves docs/security.md: "Secrets on the controller".
+#[test]
+#[ignore = "make test-full"]
+fn a_kill_leaves_no_plain_text_on_the_controller() {
+    let lab = &TestLab::with_etcd("secrets-killed", "35");
+    let mut secrets = PlantedSecrets::default();
+    let planted = secrets.new_one("a Secret");
+    lab.etcdctl(
+        "node1",
+        &["put", "/registry/secrets/default/planted", &planted],
+    );
+    let key = lab.sh("node1", "sed -n 3p /etc/ssl/etcd/ssl/ca-key.pem");
+    secrets.add("the key of the authority", &key);
+    let secrets = secrets.search();
+
+    let programs = lab.run(&["fetch-etcd", "35"]);
+    let drill = [
+        "backup",
+        "drill",
+        "--etcd-only",
+        "--programs",
+        programs.trim(),
+    ];
+    for words in [&["backup", "create"][..], &drill, &drill[..3]] {
+        let duration = lab.succeed(words).took;
+        assert!(
+            kill_and_search(lab, words, duration, &secrets) > 0,
+            "{words:?}"
+        );
+    }
+
+    // Each run goes on where the last one was killed, so that the kills spread over the rotation.
+    let rotate = ["certs", "rotate", "--yes"];
+    assert!(kill_and_search(lab, &rotate, Duration::from_secs(6), &secrets) > 0);
+    lab.succeed(&rotate);
+
+    // The search does find what is there.
+    lab.succeed(&["etcd", "snapshot", "--plain"]);
+    assert_ne!(secrets.below(lab.home(), &[]), []);
 }
 
 /// A process that dies by a signal leaves its memory in a file, if it may.

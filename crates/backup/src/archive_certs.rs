@@ -1,25 +1,25 @@
 //! Archives the certificates of all nodes concurrently into one backup set.
 
+use super::added_files::{AddedFiles, encode_entries};
 use super::archive;
-use super::backup_set::{BackupSet, IncompleteSet, private_file};
+use super::backup_set::{BackupSet, IncompleteSet};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::manifest::{
     EtcdFileList, MissingNode, NodeArchive, SetGap, SetManifest, describe_missing,
 };
-use super::seal::SetPacker;
-use crate::{RolesOfHosts, SetDirectory};
+use super::plain_data::PlainFile;
+use super::seal::{SetPacker, run_blocking};
+use crate::{HostRoles, RolesOfHosts, SetDirectory};
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use kopsrun_cluster::machine::layout::{KUBEADM_PKI, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI};
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
-use kopsrun_safe_types::foreign::JoinName;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
+use std::io::Write;
 use std::path::Path;
 
 /// The certificate directories of kubespray, kubeadm and Linux distributions.
@@ -35,6 +35,24 @@ const ARCHIVES_AT_ONCE: usize = 64;
 
 /// Maps a node's name to its etcd files, and to a message for each configured file that can't be read.
 pub type EtcdFilesOfNodes = BTreeMap<String, (EtcdFileList, Vec<String>)>;
+
+/// What the archives of some nodes are made of.
+pub struct NodeSources {
+    /// Each node's connection, or the reason why it is unreachable.
+    pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    pub etcd_files: EtcdFilesOfNodes,
+    pub added: AddedFiles,
+}
+
+/// The stored archives of some nodes.
+#[derive(Default)]
+pub(super) struct NodeArchives {
+    pub(super) archives: Vec<NodeArchive>,
+    /// The nodes that couldn't be read.
+    pub(super) missing: Vec<MissingNode>,
+    /// The tar of each control-plane node, by the node's name. Each is an open file, so those of the workers are not kept.
+    pub(super) contents: BTreeMap<String, PlainFile>,
+}
 
 /// Returns a gap for each etcd file that the archives lack.
 pub(super) fn find_etcd_gaps(archives: &[NodeArchive], etcd: &EtcdFilesOfNodes) -> Vec<SetGap> {
@@ -84,17 +102,23 @@ pub async fn take(
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "certs", taken)?;
-    let IncompleteSet { set, part, .. } = &made;
-    let (archives, missing) =
-        archive_all(part, &|_| paths.to_vec(), etcd, nodes, roles, sink).await;
+    let packer = SetPacker::new(&made, seal);
+    let sources = NodeSources {
+        nodes,
+        etcd_files: etcd.clone(),
+        added: AddedFiles::new(),
+    };
+    let NodeArchives {
+        archives, missing, ..
+    } = archive_all(&packer, &|_| paths.to_vec(), &sources, roles, sink).await;
     if archives.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
     let gaps = find_etcd_gaps(&archives, etcd);
     warn_of_gaps(&gaps, sink);
-    let mut manifest = SetManifest {
+    let manifest = SetManifest {
         version: 1,
-        set: set.clone(),
+        set: made.set.clone(),
         taken,
         paths: paths.to_vec(),
         nodes: archives,
@@ -105,115 +129,130 @@ pub async fn take(
         stored: Vec::new(),
         gaps,
     };
-    if !seal.is_plain() {
-        manifest = SetPacker::new(&made, seal).pack_set(manifest).await?;
-    }
-    made.finish(manifest)
+    packer.publish(made, manifest).await
 }
 
-/// Writes one archive for each node into `part`, concurrently. Also returns the nodes that couldn't be read.
+/// Stores one archive for each node, concurrently.
 pub(super) async fn archive_all(
-    part: &Path,
+    packer: &SetPacker,
     paths_of: &(dyn Fn(&str) -> Vec<String> + Sync),
-    etcd: &EtcdFilesOfNodes,
-    nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    sources: &NodeSources,
     roles: &RolesOfHosts<'_>,
     sink: &dyn EventSink,
-) -> (Vec<NodeArchive>, Vec<MissingNode>) {
-    let each = Vec::from_iter(nodes.into_iter().map(|(node, remote)| async move {
-        let mut paths = paths_of(&node);
-        let etcd_files = etcd
-            .get(&node)
-            .map(|(files, _)| files.clone())
-            .unwrap_or_default();
-        // Files below `paths` are archived with their directory.
-        let is_outside = |file: &&str| !paths.iter().any(|path| Path::new(file).starts_with(path));
-        let outside = Vec::from_iter(etcd_files.paths().filter(is_outside).map(str::to_owned));
-        paths.extend(outside);
-        let result = match remote {
-            Ok(remote) => archive_node(&remote, &paths, part).await,
-            Err(error) => Err(error.into()),
-        };
-        (
-            node,
-            result.map(|archive| NodeArchive {
-                etcd_files,
-                ..archive
-            }),
-        )
-    }));
+) -> NodeArchives {
+    let mut each = Vec::new();
+    for (node, remote) in &sources.nodes {
+        each.push(async move {
+            let result = match remote {
+                Ok(remote) => {
+                    archive_node(packer, remote, paths_of(node), sources, roles(node)).await
+                }
+                Err(error) => Err(error.clone().into()),
+            };
+            (node, result)
+        });
+    }
     let read: Vec<_> = stream::iter(each)
         .buffered(ARCHIVES_AT_ONCE)
         .collect()
         .await;
-    let (mut archives, mut missing) = (Vec::new(), Vec::new());
+
+    let mut found = NodeArchives::default();
     for (node, result) in read {
         match result {
-            Ok(archive) => archives.push(NodeArchive {
-                roles: Some(roles(&node)),
-                ..archive
-            }),
+            Ok((archive, content)) => {
+                found.archives.push(archive);
+                found
+                    .contents
+                    .extend(content.map(|tar| (node.clone(), tar)));
+            }
             Err(error) => {
-                let reason = error.to_string();
-                missing.push(MissingNode { node, reason });
+                packer.discard_file(&name_archive(node));
+                found.missing.push(MissingNode {
+                    node: node.clone(),
+                    reason: error.to_string(),
+                });
             }
         }
     }
-    for cause in describe_missing(&missing) {
+    for cause in describe_missing(&found.missing) {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Error,
             text: format!("not in the backup: {cause}"),
             host: None,
         });
     }
-    (archives, missing)
+    found
 }
 
+fn name_archive(node: &str) -> FileName {
+    FileName::made_of(&format!("{node}.tar"))
+}
+
+/// Returns the manifest entry, and the content if the host is a control-plane node.
 async fn archive_node(
+    packer: &SetPacker,
+    remote: &RemoteHost,
+    mut paths: Vec<String>,
+    sources: &NodeSources,
+    roles: HostRoles,
+) -> Result<(NodeArchive, Option<PlainFile>), BackupError> {
+    let node = remote.name.clone();
+    let etcd_files = sources
+        .etcd_files
+        .get(&node)
+        .map(|(files, _)| files.clone())
+        .unwrap_or_default();
+    // Files below `paths` are archived with their directory.
+    let is_outside = |file: &&str| !paths.iter().any(|path| Path::new(file).starts_with(path));
+    let outside: Vec<String> = etcd_files
+        .paths()
+        .filter(is_outside)
+        .map(str::to_owned)
+        .collect();
+    paths.extend(outside);
+
+    let name = name_archive(&node);
+    let added = sources.added.get(&node).map_or(&[][..], Vec::as_slice);
+    let tar = receive_archive(packer, &name, remote, &paths, added).await?;
+
+    let (packer, path) = (packer.clone(), packer.locate_file(&name));
+    let store = move || {
+        let path = packer.locate_file(&name);
+        let (sha256, size) = archive::digest(tar.path()).map_err(BackupError::io(&path))?;
+        let files = archive::entries(tar.path()).map_err(BackupError::io(&path))?;
+        packer.store_file(&name, &tar)?;
+        let content = roles.control_plane.then_some(tar);
+        let archive = NodeArchive {
+            node,
+            roles: Some(roles),
+            archive: name,
+            sha256,
+            size,
+            files,
+            named_files: Vec::new(),
+            etcd_files,
+        };
+        Ok((archive, content))
+    };
+    run_blocking(&path, store).await?
+}
+
+async fn receive_archive(
+    packer: &SetPacker,
+    name: &FileName,
     remote: &RemoteHost,
     paths: &[String],
-    dir: &Path,
-) -> Result<NodeArchive, BackupError> {
-    let archive = format!("{}.tar", remote.name);
-    let path = dir.entry(&archive);
-    let part = dir.entry(format!("{archive}.part"));
-    let file = private_file(&part)?;
+    added: &[(String, Vec<u8>)],
+) -> Result<PlainFile, BackupError> {
+    let path = packer.locate_file(name);
+    let (tar, mut file) = packer.create_file(name)?;
+    encode_entries(added)
+        .and_then(|entries| file.write_all(&entries))
+        .map_err(BackupError::io(&path))?;
+
     let mut writer = tokio::fs::File::from_std(file);
     let task = remote.task("_archive", json!({ "paths": paths }));
-    let outcome = remote
-        .link
-        .fetch(task, &mut writer)
-        .await
-        .map_err(RemoteHostError::from)?;
-    if outcome.failed {
-        return Err(remote.module_error("_archive", &outcome).into());
-    }
-    tokio::io::AsyncWriteExt::flush(&mut writer)
-        .await
-        .map_err(BackupError::io(&part))?;
-    writer.sync_all().await.map_err(BackupError::io(&part))?;
-    drop(writer);
-    fs::rename(&part, &path).map_err(BackupError::io(&path))?;
-    let node = remote.name.clone();
-    tokio::task::spawn_blocking(move || describe(node, archive, &path))
-        .await
-        .map_err(|e| BackupError::Io {
-            path: dir.to_owned(),
-            source: io::Error::other(e),
-        })?
-}
-
-fn describe(node: String, archive: String, path: &Path) -> Result<NodeArchive, BackupError> {
-    let (sha256, size) = archive::digest(path).map_err(BackupError::io(path))?;
-    let files = archive::entries(path).map_err(BackupError::io(path))?;
-    Ok(NodeArchive {
-        node,
-        roles: None,
-        archive: FileName::made_of(&archive),
-        sha256,
-        size,
-        files,
-        named_files: Vec::new(),
-        etcd_files: EtcdFileList::default(),
-    })
+    remote.fetch(task, &mut writer).await?;
+    Ok(tar)
 }

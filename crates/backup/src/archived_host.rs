@@ -1,7 +1,7 @@
 //! Lets a node's archive be read like a host, to learn the settings that the node had.
 
 use super::archive;
-use super::read_file::PlainFile;
+use super::plain_data::PlainFile;
 use crate::{BackupError, BackupSet, DecryptionKeys};
 use futures::future::BoxFuture;
 use kopsrun_cluster::host_access::HostAccess;

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The name of the file that lists a set's contents.
@@ -26,7 +26,7 @@ pub struct BackupSet {
     pub directory: SetDirectory,
 }
 
-/// A set that is being written. It is in the state directory, because its files are unencrypted at first. Its process holds a lock on it.
+/// A set that is being written. It is in the state directory, where nobody else can change it. Its process holds a lock on it.
 pub(super) struct IncompleteSet {
     pub(super) set: String,
     pub(super) directory: SetDirectory,
@@ -105,7 +105,7 @@ impl IncompleteSet {
         let root = &self.directory.path;
         let dir = root.entry(&self.set);
         if !self.directory.is_private() {
-            remove_incomplete_sets(root, |_| {})?;
+            remove_unlocked(root, ".")?;
         }
         File::open(&self.part)
             .and_then(|part| part.sync_all())
@@ -147,33 +147,41 @@ impl IncompleteSet {
 pub(super) fn prepare_private(directory: &SetDirectory) -> Result<&Path, BackupError> {
     let private = directory.private();
     private_dir(private)?;
-    remove_incomplete_sets(private, end_orphan)?;
+    remove_unlocked(private, ".")?;
     Ok(private)
 }
 
-/// Removes the unfinished sets of killed processes, because they contain private keys.
-fn remove_incomplete_sets(root: &Path, before: fn(&Path)) -> Result<(), BackupError> {
+/// Removes what killed processes have left: the directories `PREFIX*.part` that nobody holds a lock on.
+pub(super) fn remove_unlocked(root: &Path, prefix: &str) -> Result<(), BackupError> {
     for entry in fs::read_dir(root).map_err(BackupError::io(root))? {
         let path = entry.map_err(BackupError::io(root))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with('.')
+        if name.starts_with(prefix)
             && name.ends_with(".part")
             && path.symlink_metadata().is_ok_and(|meta| meta.is_dir())
             && let Ok(left) = File::open(&path)
             && left.try_lock().is_ok()
         {
-            before(&path);
+            end_orphan(&path, &left);
             fs::remove_dir_all(&path).map_err(BackupError::io(&path))?;
         }
     }
     Ok(())
 }
 
-/// Kills the temporary etcd of a killed run, which is found by its working directory.
-fn end_orphan(dir: &Path) {
-    if let Ok(dir) = fs::canonicalize(dir) {
+/// Kills the temporary etcd of a run whose watchdog was killed too. It is found by its working directory.
+fn end_orphan(dir: &Path, opened: &File) {
+    // Others can write to a share or to /dev/shm, and must not choose which processes are killed.
+    let user = rustix::process::geteuid().as_raw();
+    let is_private = |meta: fs::Metadata| meta.uid() == user && meta.mode() & 0o777 == 0o700;
+    if opened.metadata().is_ok_and(is_private)
+        && let Some(name) = dir.file_name()
+        && let Some(Ok(parent)) = dir.parent().map(fs::canonicalize)
+    {
+        // Our own path.
+        let dir = parent.join(name).to_string_lossy().into_owned();
         let kill = ProcessesArgs {
-            selector: ProcessSelector::Directory(dir.to_string_lossy().into_owned()),
+            selector: ProcessSelector::Directory(dir),
             signal: Some(ProcessSignal::Kill),
         };
         let _best_effort = kill.run_locally();
@@ -194,7 +202,7 @@ impl Drop for IncompleteSet {
     }
 }
 
-/// A private temporary directory for unpacked files, in the state directory. It is removed on drop, or after a kill by the next backup.
+/// A private temporary directory. It is removed on drop, or after a kill by the next backup. Secrets belong into a [`crate::PlainFile`].
 #[derive(Debug)]
 pub struct UnpackDirectory {
     path: PathBuf,
@@ -202,23 +210,24 @@ pub struct UnpackDirectory {
 }
 
 impl UnpackDirectory {
+    /// In the state directory.
+    ///
     /// # Errors
     /// The directory can't be created or locked.
     pub fn new(directory: &SetDirectory) -> Result<Self, BackupError> {
-        let root = prepare_private(directory)?;
-        for count in 0u32.. {
-            let path = root.entry(format!(".open-{}-{count}.part", std::process::id()));
-            match DirBuilder::new().mode(0o700).create(&path) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(BackupError::io(&path)(error)),
-                Ok(()) => {
-                    let lock = File::open(&path).map_err(BackupError::io(&path))?;
-                    lock.lock().map_err(BackupError::io(&path))?;
-                    return Ok(Self { path, _lock: lock });
-                }
-            }
-        }
-        Err(BackupError::io(root)(io::ErrorKind::AlreadyExists.into()))
+        Self::create_in(prepare_private(directory)?, ".open-")
+    }
+
+    pub(super) fn create_in(root: &Path, prefix: &str) -> Result<Self, BackupError> {
+        let path = root.entry(format!("{prefix}{:x}.part", rand::random::<u64>()));
+        let create = || {
+            DirBuilder::new().mode(0o700).create(&path)?;
+            let lock = File::open(&path)?;
+            lock.lock()?;
+            Ok(lock)
+        };
+        let lock = create().map_err(BackupError::io(&path))?;
+        Ok(Self { path, _lock: lock })
     }
 
     pub fn path(&self) -> &Path {

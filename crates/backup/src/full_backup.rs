@@ -1,25 +1,23 @@
 //! Complete sets: the snapshot, certificates and settings of all nodes, compressed, encrypted, read back.
 
-use super::added_files::{AddedFiles, add_files};
 use super::archive;
-use super::archive_certs::{EtcdFilesOfNodes, archive_all, find_etcd_gaps, warn_of_gaps};
+use super::archive_certs::{NodeArchives, NodeSources, archive_all, find_etcd_gaps, warn_of_gaps};
 use super::backup_set::{BackupSet, IncompleteSet};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::fingerprint::{ClusterFingerprint, authorities};
 use super::manifest::{EntryKind, NodeArchive, SetManifest, SnapshotManifest};
-use super::seal::SetPacker;
-use super::set_gaps::{find_gaps, list_named_files};
-use super::snapshot::{SnapshotMember, snapshot_into};
+use super::plain_data::PlainFile;
+use super::seal::{SetPacker, run_blocking};
+use super::set_gaps::{find_file_gaps, find_key_gaps, list_named_files};
+use super::snapshot::{SnapshotMember, receive_snapshot};
 use crate::{ControlPlaneArchive, RolesOfHosts, SetDirectory};
 use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
+use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::machine::layout::API_SERVER_MANIFEST;
-use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
-use kopsrun_safe_types::foreign::JoinName;
-use std::fs;
-use std::path::Path;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -34,9 +32,9 @@ pub enum SnapshotSource<'a> {
         etcd: &'a EtcdCluster,
         source: &'a SnapshotMember,
     },
-    /// A checked snapshot file, made from the data of a stopped member. It is moved into the set.
+    /// A checked snapshot file, made from the data of a stopped member.
     File {
-        path: &'a Path,
+        content: PlainFile,
         snapshot_manifest: Box<SnapshotManifest>,
     },
 }
@@ -56,14 +54,6 @@ pub struct FullBackup<'a> {
     pub seal: &'a SetEncryption,
 }
 
-/// What the archives of some nodes are made of.
-pub struct NodeSources {
-    /// Each node's connection, or the reason why it is unreachable.
-    pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
-    pub etcd_files: EtcdFilesOfNodes,
-    pub added: AddedFiles,
-}
-
 /// Takes a complete set under `root`. The set appears only after all files were read back and compared. Its manifest names the nodes that
 /// couldn't be read. While slow workers are waited for, the snapshot is a set of its own, which stays if this fails or is given up.
 ///
@@ -76,13 +66,8 @@ pub async fn take(
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "cluster", taken)?;
-    let IncompleteSet { set, part, .. } = &made;
-    let NodeSources {
-        nodes: servers,
-        mut etcd_files,
-        mut added,
-    } = what.servers;
-    let api_servers = list_named_files(&servers, what.roles, what.paths).await;
+    let packer = SetPacker::new(&made, what.seal).always_compressed();
+    let api_servers = list_named_files(&what.servers.nodes, what.roles, what.paths).await;
     let paths_of = |node: &str| {
         let named = api_servers
             .get(node)
@@ -96,48 +81,51 @@ pub async fn take(
     let (workers_end, mut early_set) = (Notify::new(), None);
     // The servers are archived first, so that the snapshot is at least as new as their files.
     let of_servers = async {
-        let archived = archive_all(part, &paths_of, &etcd_files, servers, what.roles, sink).await;
-        let packer = Some(SetPacker::new(&made, what.seal));
+        let archived = archive_all(&packer, &paths_of, &what.servers, what.roles, sink).await;
         let snapshot = match what.origin {
             SnapshotSource::Member { etcd, source } => {
-                let (snapshot, packer) = snapshot_into(part, etcd, source, packer, sink).await?;
-                let is_waiting = timeout(WORKERS_GRACE, workers_end.notified())
+                let (snapshot, content) = receive_snapshot(&packer, etcd, source, sink).await?;
+                if timeout(WORKERS_GRACE, workers_end.notified())
                     .await
-                    .is_err();
-                if let Some(packer) = packer.as_ref().filter(|_| is_waiting) {
-                    early_set = store_snapshot(root, packer, &snapshot, taken, sink).await;
+                    .is_err()
+                {
+                    early_set = store_snapshot(root, &packer, &snapshot, taken, sink).await;
                 }
-                (snapshot, packer)
+                (snapshot, content)
             }
             SnapshotSource::File {
-                path,
-                snapshot_manifest: manifest,
+                content,
+                snapshot_manifest,
             } => {
-                let place = part.entry(&manifest.file);
-                fs::rename(path, &place).map_err(BackupError::io(&place))?;
-                (*manifest, packer)
+                let packer = packer.clone();
+                let store = move || {
+                    let stored = packer.store_file(&snapshot_manifest.file, &content);
+                    stored.map(|()| (*snapshot_manifest, content))
+                };
+                run_blocking(&made.part, store).await??
             }
         };
         Ok::<_, BackupError>((archived, snapshot))
     };
     let worker_paths = what.worker_paths;
     let of_workers = async {
-        let NodeSources {
-            nodes,
-            etcd_files,
-            added,
-        } = what.workers.await;
+        let workers = what.workers.await;
         let paths_of = |_: &str| worker_paths.to_vec();
-        let archived = archive_all(part, &paths_of, &etcd_files, nodes, what.roles, sink).await;
+        let archived = archive_all(&packer, &paths_of, &workers, what.roles, sink).await;
         workers_end.notify_one();
-        Ok((archived, etcd_files, added))
+        Ok((archived, workers.etcd_files))
     };
-    let (((mut nodes, mut missing), (snapshot, packer)), (archived, more_etcd_files, more_added)) =
+    let ((servers, (snapshot, snapshot_content)), (workers, mut etcd_files)) =
         tokio::try_join!(of_servers, of_workers)?;
-    nodes.extend(archived.0);
-    missing.extend(archived.1);
-    etcd_files.extend(more_etcd_files);
-    added.extend(more_added);
+
+    let NodeArchives {
+        archives: mut nodes,
+        mut missing,
+        contents,
+    } = servers;
+    nodes.extend(workers.archives);
+    missing.extend(workers.missing);
+    etcd_files.extend(what.servers.etcd_files);
     for node in &mut nodes {
         if let Some(named) = api_servers.get(&node.node) {
             node.named_files.clone_from(&named.entries);
@@ -146,7 +134,6 @@ pub async fn take(
     if nodes.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
-    add_files(part, &mut nodes, &added)?;
     let authorities = authorities(&nodes).unwrap_or_else(|why| {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
@@ -157,10 +144,10 @@ pub async fn take(
     });
     let mut manifest = SetManifest {
         version: 1,
-        set: set.clone(),
+        set: made.set.clone(),
         taken,
         paths: what.paths.to_vec(),
-        kubernetes_version: kubernetes_version(part, &nodes),
+        kubernetes_version: kubernetes_version(&contents, &nodes),
         nodes,
         missing,
         cluster: Some(ClusterFingerprint {
@@ -173,15 +160,18 @@ pub async fn take(
         stored: Vec::new(),
         gaps: Vec::new(),
     };
-    manifest.gaps = find_gaps(part, &manifest, &api_servers).await?;
+    let compare = move || find_key_gaps(&snapshot_content, contents.values());
+    manifest.gaps = run_blocking(&made.part, compare)
+        .await?
+        .map_err(BackupError::io(&made.part))?;
+    manifest
+        .gaps
+        .extend(find_file_gaps(&manifest, &api_servers));
     manifest
         .gaps
         .extend(find_etcd_gaps(&manifest.nodes, &etcd_files));
     warn_of_gaps(&manifest.gaps, sink);
-    if let Some(packer) = packer {
-        manifest = packer.pack_set(manifest).await?;
-    }
-    let complete = made.finish(manifest)?;
+    let complete = packer.publish(made, manifest).await?;
     if let Some(Err(why)) = early_set.map(|set| set.remove()) {
         sink.warn(None, format!("a second copy of the snapshot stays: {why}"));
     }
@@ -199,7 +189,7 @@ async fn store_snapshot(
     let store = async {
         let made = IncompleteSet::new(root, "etcd", taken)?;
         let manifest = SetManifest::from_snapshot(&made.set, taken, snapshot.clone());
-        packer.publish_packed(made, manifest).await
+        packer.publish_linked(made, manifest).await
     };
     let warn = |why| {
         sink.warn(
@@ -217,7 +207,10 @@ async fn store_snapshot(
 }
 
 /// Returns the image tag in the first API server manifest.
-fn kubernetes_version(part: &Path, nodes: &[NodeArchive]) -> Option<String> {
+fn kubernetes_version(
+    contents: &BTreeMap<String, PlainFile>,
+    nodes: &[NodeArchive],
+) -> Option<String> {
     ControlPlaneArchive::select(nodes)
         .into_iter()
         .filter(|node| {
@@ -225,7 +218,8 @@ fn kubernetes_version(part: &Path, nodes: &[NodeArchive]) -> Option<String> {
                 .is_some_and(|f| f.kind == EntryKind::File)
         })
         .find_map(|node| {
-            let content = archive::content(&part.entry(&node.archive), API_SERVER_MANIFEST).ok()?;
+            let content =
+                archive::content(contents.get(&node.node)?.path(), API_SERVER_MANIFEST).ok()?;
             image_tag(&String::from_utf8_lossy(content.expose()))
         })
 }

@@ -34,6 +34,7 @@ mod key_directory;
 mod known_clusters;
 pub mod manifest;
 mod node_files;
+mod plain_data;
 pub mod progress;
 pub mod public_key;
 mod read_file;
@@ -54,7 +55,7 @@ mod verification;
 pub use added_files::AddedFiles;
 pub use api_server_files::{ApiServerFile, ApiServerFiles};
 pub use api_server_references::{clean_path, paths_of_flag};
-pub use archive_certs::{EtcdFilesOfNodes, PATHS, take};
+pub use archive_certs::{EtcdFilesOfNodes, NodeSources, PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{
     BackupSet, MANIFEST, SetListing, UnpackDirectory, list, load, newest, newest_of,
@@ -62,11 +63,11 @@ pub use backup_set::{
 pub use encryption::{DecryptionKeys, PublicKey, SetEncryption};
 pub use error::BackupError;
 pub use fingerprint::{ClusterFingerprint, FingerprintMatch};
-pub use full_backup::{FullBackup, NodeSources, SnapshotSource, take as take_complete};
+pub use full_backup::{FullBackup, SnapshotSource, take as take_complete};
 pub use key_directory::KeyDirectory;
 pub use known_clusters::{KnownCluster, KnownClusters};
 pub use kopsrun_cluster::machine::ComponentConfig;
-pub use read_file::PlainFile;
+pub use plain_data::{EtcdWorkDirectory, PlainFile};
 pub use restore::{PartialRestore, RestoreOptions, restore, same_authorities, select_entries};
 pub use roles::{ControlPlaneArchive, HostRoles, RolesOfHosts};
 pub use secrets_at_rest::{ProviderKey, key_of_value};

@@ -1,28 +1,16 @@
 //! Reads files from a set: compares them with the manifest, and unpacks them if needed.
 
 use super::archive;
-use super::backup_set::{BackupSet, UnpackDirectory, open_regular, private_file};
+use super::backup_set::{BackupSet, open_regular};
 use super::compress;
 use super::encryption::DecryptionKeys;
 use super::error::BackupError;
 use super::manifest::{NodeArchive, SetManifest, StoredFile};
+use super::plain_data::PlainFile;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
-
-/// The plain content of a set's file. An unpacked copy is removed on drop.
-#[derive(Debug)]
-pub struct PlainFile {
-    path: PathBuf,
-    _scratch: Option<UnpackDirectory>,
-}
-
-impl PlainFile {
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-}
+use std::path::Path;
 
 impl BackupSet {
     /// A file of the manifest as it was before it was packed.
@@ -37,10 +25,7 @@ impl BackupSet {
             let path = self.dir.entry(name);
             self.unpack_to(&path)?;
             if self.directory.is_private() {
-                return Ok(PlainFile {
-                    path,
-                    _scratch: None,
-                });
+                return Ok(PlainFile::in_set(path));
             }
             if !keys.identities.is_empty() || keys.passphrase.is_some() {
                 return Err(BackupError::Refused {
@@ -54,25 +39,15 @@ impl BackupSet {
                 });
             }
             // Others could change it between the comparison and its use.
-            let scratch = UnpackDirectory::new(&self.directory)?;
-            let copy = scratch.path().entry(name);
-            let mut into = private_file(&copy)?;
+            let (copy, mut into) = PlainFile::create(&self.directory)?;
             (open_regular(&path).and_then(|mut from| io::copy(&mut from, &mut into)))
                 .map_err(BackupError::io(&path))?;
-            return Ok(PlainFile {
-                path: copy,
-                _scratch: Some(scratch),
-            });
+            return Ok(copy);
         };
         self.verify_stored(stored)?;
-        let scratch = UnpackDirectory::new(&self.directory)?;
-        let path = scratch.path().entry(name);
-        let file = private_file(&path)?;
-        self.unpack(stored, keys, file)?;
-        Ok(PlainFile {
-            path,
-            _scratch: Some(scratch),
-        })
+        let (plain, into) = PlainFile::create(&self.directory)?;
+        self.unpack(stored, keys, into)?;
+        Ok(plain)
     }
 
     /// Write the content of a packed file to `into`.
@@ -157,19 +132,19 @@ impl BackupSet {
                 hints: Vec::new(),
             })?;
         let opened = self.open(&archive.archive, keys)?;
-        let path = opened.path();
+        let path = self.dir.entry(&archive.archive);
         let damaged = |reason: String| BackupError::Damaged {
-            path: self.dir.entry(&archive.archive),
+            path: path.clone(),
             reason,
         };
-        let (sha256, size) = archive::digest(path).map_err(BackupError::io(path))?;
+        let (sha256, size) = archive::digest(opened.path()).map_err(BackupError::io(&path))?;
         if sha256 != archive.sha256 {
             let why = self
                 .manifest
                 .difference(&sha256, &archive.sha256, size, archive.size);
             return Err(damaged(why));
         }
-        let files = archive::entries(path).map_err(BackupError::io(path))?;
+        let files = archive::entries(opened.path()).map_err(BackupError::io(&path))?;
         if files != archive.files {
             return Err(damaged("its files don't match the manifest".to_owned()));
         }

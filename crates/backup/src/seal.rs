@@ -1,25 +1,36 @@
-//! The files of a new set are compressed, encrypted and read back.
+//! The files of a new set are compressed and encrypted as they arrive, and read back at the end.
 
 use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::compress;
 use super::encryption::{DecryptionKeys, KEY_FILE, SetEncryption};
 use super::error::BackupError;
 use super::manifest::{SetManifest, SetRecipients, StoredFile};
+use super::plain_data::PlainFile;
 use super::set_directory::SetDirectory;
 use crate::PublicKey;
 use kopsrun_safe_types::foreign::{FileName, JoinName};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Packs the files of one new set.
+/// Stores the files of one new set. Its clones work on the same set.
+#[derive(Clone)]
 pub(crate) struct SetPacker {
     part: PathBuf,
     directory: SetDirectory,
     seal: SetEncryption,
+    /// False: the files stay as they arrive, so that other programs can read them.
+    is_compressed: bool,
+    packed: Arc<Mutex<PackedFiles>>,
+}
+
+#[derive(Default)]
+struct PackedFiles {
     /// Known from the first file on: for a passphrase, the set gets a key of its own then.
     recipients: Option<Vec<PublicKey>>,
-    stored: Vec<StoredFile>,
+    stored: BTreeMap<FileName, StoredFile>,
 }
 
 /// Runs `work` on a blocking thread. `path` is named if the thread fails.
@@ -34,25 +45,66 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 }
 
 impl SetPacker {
+    /// It compresses only what it encrypts.
     pub(crate) fn new(made: &IncompleteSet, seal: &SetEncryption) -> Self {
         Self {
             part: made.part.clone(),
             directory: made.directory.clone(),
             seal: seal.clone(),
-            recipients: None,
-            stored: Vec::new(),
+            is_compressed: !seal.is_plain(),
+            packed: Arc::default(),
         }
     }
 
-    /// Writes the packed form of the set's file `name`. The plain file stays until [`Self::pack_all`].
-    pub(crate) fn pack_file(
-        &mut self,
-        name: &FileName,
-        content: impl Read,
-    ) -> Result<(), BackupError> {
-        let recipients = match &mut self.recipients {
-            Some(recipients) => recipients,
-            none => none.insert(self.seal.begin(&self.part)?),
+    pub(crate) fn always_compressed(self) -> Self {
+        Self {
+            is_compressed: true,
+            ..self
+        }
+    }
+
+    pub(crate) fn is_compressed(&self) -> bool {
+        self.is_compressed
+    }
+
+    /// The path of the set's file `name`, for messages.
+    pub(crate) fn locate_file(&self, name: &FileName) -> PathBuf {
+        self.part.entry(name)
+    }
+
+    /// The file into which the content of `name` is received. It has a name only in a set that stays plain.
+    pub(crate) fn create_file(&self, name: &FileName) -> Result<(PlainFile, File), BackupError> {
+        if self.is_compressed {
+            return PlainFile::create(&self.directory);
+        }
+        let path = self.locate_file(name);
+        let writer = private_file(&path)?;
+        Ok((PlainFile::in_set(path), writer))
+    }
+
+    /// Removes what has arrived of a file that will not be in the set.
+    pub(crate) fn discard_file(&self, name: &FileName) {
+        for name in [name.to_string(), self.name_packed(name)] {
+            let _may_not_exist = fs::remove_file(self.part.entry(name));
+        }
+    }
+
+    /// Makes a complete file of [`Self::create_file`] a durable part of the set.
+    pub(crate) fn store_file(&self, name: &FileName, plain: &PlainFile) -> Result<(), BackupError> {
+        let path = self.locate_file(name);
+        let content = File::open(plain.path()).map_err(BackupError::io(&path))?;
+        if self.is_compressed {
+            self.pack_file(name, content)
+        } else {
+            content.sync_all().map_err(BackupError::io(&path))
+        }
+    }
+
+    /// Writes the packed form of the set's file `name`.
+    pub(crate) fn pack_file(&self, name: &FileName, content: impl Read) -> Result<(), BackupError> {
+        let recipients = match &mut self.lock().recipients {
+            Some(recipients) => recipients.clone(),
+            none => none.insert(self.seal.begin(&self.part)?).clone(),
         };
         let encryption = match self.seal {
             SetEncryption::Open => None,
@@ -61,74 +113,83 @@ impl SetPacker {
             }
             SetEncryption::Passphrase(_) => Some(SetRecipients::Passphrase),
         };
-        let file = match encryption {
-            None => format!("{name}.zst"),
-            Some(_) => format!("{name}.zst.age"),
-        };
+
+        let file = self.name_packed(name);
         let path = self.part.entry(&file);
-        let written = compress::pack(content, private_file(&path)?, recipients)
+        let written = compress::pack(content, private_file(&path)?, &recipients)
             .map_err(BackupError::io(&path))?;
-        self.stored.push(StoredFile {
+        let stored = StoredFile {
             of: name.clone(),
             file: FileName::made_of(&file),
             size: written.size,
             sha256: written.sha256,
             encryption,
-        });
+        };
+        self.lock().stored.insert(name.clone(), stored);
         Ok(())
     }
 
-    /// A second set with the files that are packed so far. They are hard links, so they take no space.
-    pub(crate) async fn publish_packed(
+    /// A second set with the files of `manifest`, which are packed already. They are hard links, so they take no space.
+    pub(crate) async fn publish_linked(
         &self,
         made: IncompleteSet,
-        mut manifest: SetManifest,
+        manifest: SetManifest,
     ) -> Result<BackupSet, BackupError> {
         let key = matches!(self.seal, SetEncryption::Passphrase(_)).then_some(KEY_FILE);
-        for name in self.stored.iter().map(|one| &*one.file).chain(key) {
+        let stored = self.list_stored(&manifest);
+        for name in stored.iter().map(|one| &*one.file).chain(key) {
             let link = made.part.entry(name);
             fs::hard_link(self.part.entry(name), &link).map_err(BackupError::io(&link))?;
         }
-        manifest.stored.clone_from(&self.stored);
-        let keys = self.seal.decryption_keys();
-        let publish = move || {
-            let set = BackupSet {
-                dir: made.part.clone(),
-                directory: made.directory.clone(),
-                manifest,
-            };
-            read_back(&set, &keys)?;
-            made.finish(set.manifest)
-        };
-        run_blocking(&self.part, publish).await?
+        self.publish(made, manifest).await
     }
 
-    /// Runs [`Self::pack_all`] on a blocking thread.
-    pub(crate) async fn pack_set(self, manifest: SetManifest) -> Result<SetManifest, BackupError> {
-        run_blocking(&self.part.clone(), move || self.pack_all(manifest)).await?
+    /// Runs [`Self::complete_manifest`] on a blocking thread, and publishes the set.
+    pub(crate) async fn publish(
+        &self,
+        made: IncompleteSet,
+        manifest: SetManifest,
+    ) -> Result<BackupSet, BackupError> {
+        let (packer, part) = (self.clone(), made.part.clone());
+        // The set is published here and not on that thread, which goes on when this future is given up.
+        let checked =
+            run_blocking(&self.part, move || packer.complete_manifest(part, manifest)).await??;
+        made.finish(checked)
     }
 
-    /// Packs the files that are left, removes the plain ones, and reads all back.
-    pub(crate) fn pack_all(
-        mut self,
+    /// Enters the packed files into the manifest, and reads them back from the directory `part`.
+    pub(crate) fn complete_manifest(
+        &self,
+        part: PathBuf,
         mut manifest: SetManifest,
     ) -> Result<SetManifest, BackupError> {
-        let packed = Vec::from_iter(self.stored.iter().map(|one| one.of.clone()));
-        for (name, _) in list_files(&manifest) {
-            let plain = self.part.entry(name);
-            if !packed.contains(name) {
-                self.pack_file(name, File::open(&plain).map_err(BackupError::io(&plain))?)?;
-            }
-            fs::remove_file(&plain).map_err(BackupError::io(&plain))?;
-        }
-        manifest.stored = self.stored;
+        manifest.stored = self.list_stored(&manifest);
         let set = BackupSet {
-            dir: self.part,
+            dir: part,
             manifest,
-            directory: self.directory,
+            directory: self.directory.clone(),
         };
         read_back(&set, &self.seal.decryption_keys())?;
         Ok(set.manifest)
+    }
+
+    fn list_stored(&self, manifest: &SetManifest) -> Vec<StoredFile> {
+        let packed = self.lock();
+        list_files(manifest)
+            .filter_map(|(name, _)| packed.stored.get(name).cloned())
+            .collect()
+    }
+
+    fn name_packed(&self, name: &FileName) -> String {
+        if self.seal.is_plain() {
+            format!("{name}.zst")
+        } else {
+            format!("{name}.zst.age")
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, PackedFiles> {
+        self.packed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,18 +1,17 @@
 //! Finds the files that the API servers need, and reports those that a new set lacks.
 
 use super::api_server_files::ApiServerFiles;
-use super::error::BackupError;
 use super::manifest::{EntryKind, NamedFileEntry, SetGap, SetManifest};
 use super::node_files::NodeFiles;
+use super::plain_data::PlainFile;
 use super::secrets_at_rest::{self, keys_in_archive};
 use super::snapshot::objects::count_encrypted;
-use crate::{ControlPlaneArchive, RolesOfHosts};
+use crate::RolesOfHosts;
 use futures::future::join_all;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The files that one node's API server names.
 pub(crate) struct NamedFiles {
@@ -43,34 +42,24 @@ pub(crate) async fn list_named_files(
     join_all(found).await.into_iter().flatten().collect()
 }
 
-/// Expects the set's files in `part`, not yet packed.
-pub(crate) async fn find_gaps(
-    part: &Path,
+/// The keys that Secrets in the snapshot are encrypted with, and that none of the control-plane nodes' archives has.
+pub(crate) fn find_key_gaps<'a>(
+    snapshot: &PlainFile,
+    tars: impl Iterator<Item = &'a PlainFile>,
+) -> io::Result<Vec<SetGap>> {
+    let used = count_encrypted(snapshot.path()).map_err(|why| io::Error::other(why.to_string()))?;
+    let mut held = BTreeSet::new();
+    for tar in tars {
+        held.extend(keys_in_archive(tar.path())?);
+    }
+    Ok(secrets_at_rest::find_gaps(&used, &held))
+}
+
+pub(crate) fn find_file_gaps(
     manifest: &SetManifest,
     api_servers: &BTreeMap<String, NamedFiles>,
-) -> Result<Vec<SetGap>, BackupError> {
-    let snapshot = manifest
-        .snapshot
-        .as_ref()
-        .map(|snapshot| part.entry(&snapshot.file));
-    let tars: Vec<PathBuf> = ControlPlaneArchive::select(&manifest.nodes)
-        .iter()
-        .map(|node| part.entry(&node.archive))
-        .collect();
-    let compare = move || -> io::Result<Vec<SetGap>> {
-        let used = snapshot.as_deref().map(count_encrypted).transpose();
-        let used = used.map_err(|why| io::Error::other(why.to_string()))?;
-        let mut held = BTreeSet::new();
-        for tar in &tars {
-            held.extend(keys_in_archive(tar)?);
-        }
-        Ok(secrets_at_rest::find_gaps(&used.unwrap_or_default(), &held))
-    };
-    let compared = tokio::task::spawn_blocking(compare).await;
-    let mut gaps = compared
-        .map_err(io::Error::other)
-        .flatten()
-        .map_err(BackupError::io(part))?;
+) -> Vec<SetGap> {
+    let mut gaps = Vec::new();
     let has_api_server = manifest
         .nodes
         .iter()
@@ -104,5 +93,5 @@ pub(crate) async fn find_gaps(
                 }),
         );
     }
-    Ok(gaps)
+    gaps
 }

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::OnceCell;
 use tracing::Instrument;
 
@@ -138,6 +139,23 @@ impl RemoteHost {
             return Err(self.module_error(&what, &outcome));
         }
         Ok(outcome)
+    }
+
+    /// Runs a task, and writes what it streams to `into`.
+    ///
+    /// # Errors
+    /// The host is unreachable, the module fails, or `into` can't be written.
+    pub async fn fetch(
+        &self,
+        task: host::ModuleTask,
+        into: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> Result<(), RemoteHostError> {
+        let module = task.module.clone();
+        let outcome = self.link.fetch(task, into).await?;
+        if outcome.failed {
+            return Err(self.module_error(&module, &outcome));
+        }
+        Ok(into.flush().await?)
     }
 
     async fn call(

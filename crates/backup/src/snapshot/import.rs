@@ -3,7 +3,7 @@
 use super::objects::{self, ObjectLookup};
 use super::{FILE, check};
 use crate::SetDirectory;
-use crate::backup_set::{IncompleteSet, private_file};
+use crate::backup_set::IncompleteSet;
 use crate::manifest::{MemberThen, SetManifest, SnapshotManifest};
 use crate::seal::SetPacker;
 use crate::{BackupError, BackupSet, ClusterFingerprint, SetEncryption};
@@ -41,13 +41,12 @@ pub fn import(
         reason: why.to_string(),
     };
     let made = IncompleteSet::new(root, "etcd", taken)?;
-    let path = made.part.join(FILE);
-    let mut copy = private_file(&path)?;
-    std::io::copy(&mut from, &mut copy)
-        .and_then(|_| copy.sync_all())
-        .map_err(BackupError::io(&path))?;
-    let checked = check(&path).map_err(damaged)?;
-    let kube_system_uid = kube_object::uid(&value(&path, kube_object::KUBE_SYSTEM));
+    let (packer, name) = (SetPacker::new(&made, seal), FileName::made_of(FILE));
+    let (copy, mut writer) = packer.create_file(&name)?;
+    std::io::copy(&mut from, &mut writer).map_err(BackupError::io(&packer.locate_file(&name)))?;
+    let checked = check(copy.path()).map_err(damaged)?;
+    packer.store_file(&name, &copy)?;
+    let kube_system_uid = kube_object::uid(&value(copy.path(), kube_object::KUBE_SYSTEM));
     let listed = &checked.cluster.members;
     let disk = disks
         .iter()
@@ -65,7 +64,7 @@ pub fn import(
         raft_index: None,
     });
     let snapshot = SnapshotManifest {
-        file: FileName::made_of(FILE),
+        file: name,
         size: checked.size,
         sha256: checked.sha256,
         cluster_id: cluster_id.clone(),
@@ -80,7 +79,7 @@ pub fn import(
         hash_kv: None,
         comparison: None,
     };
-    let mut manifest = SetManifest {
+    let manifest = SetManifest {
         cluster: Some(ClusterFingerprint {
             etcd_cluster_id: cluster_id,
             kube_system_uid,
@@ -88,10 +87,7 @@ pub fn import(
         }),
         ..SetManifest::from_snapshot(&made.set, taken, snapshot)
     };
-    if !seal.is_plain() {
-        manifest = SetPacker::new(&made, seal).pack_all(manifest)?;
-    }
-    made.finish(manifest)
+    made.finish(packer.complete_manifest(made.part.clone(), manifest)?)
 }
 
 /// Returns the value of a key, or no bytes if it is missing.

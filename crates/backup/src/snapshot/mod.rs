@@ -14,5 +14,5 @@ pub use bbolt::BoltError;
 pub use check::{CheckedSnapshot, StoredDatabase, check, read_database};
 pub use import::import;
 pub use keyspace::{SnapshotSummary, StoredCluster, StoredMember, resource};
-pub(super) use save::snapshot_into;
+pub(super) use save::receive_snapshot;
 pub use save::{FILE, SnapshotMember, member_entry, take, take_with_encryption};

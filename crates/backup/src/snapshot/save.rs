@@ -3,10 +3,11 @@
 use super::check::{CheckedSnapshot, ChecksumPass};
 use super::growing_file::GrowingFile;
 use crate::SetDirectory;
-use crate::backup_set::{BackupSet, IncompleteSet, private_file};
+use crate::backup_set::{BackupSet, IncompleteSet};
 use crate::encryption::SetEncryption;
 use crate::error::BackupError;
 use crate::manifest::{HashKv, MemberComparison, MemberThen, SetManifest, SnapshotManifest};
+use crate::plain_data::PlainFile;
 use crate::progress::ProgressMeter;
 use crate::seal::{SetPacker, run_blocking};
 use jiff::Timestamp;
@@ -14,7 +15,6 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
-use std::path::Path;
 
 /// Name of the file in a set.
 pub const FILE: &str = "snapshot.db";
@@ -165,39 +165,38 @@ pub async fn take_with_encryption(
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "etcd", taken)?;
-    let IncompleteSet { set, part, .. } = &made;
-    let packer = (!seal.is_plain()).then(|| SetPacker::new(&made, seal));
-    let (snapshot, packer) = snapshot_into(part, etcd, source, packer, sink).await?;
-    let mut manifest = SetManifest::from_snapshot(set, taken, snapshot);
-    if let Some(packer) = packer {
-        manifest = packer.pack_set(manifest).await?;
-    }
-    made.finish(manifest)
+    let packer = SetPacker::new(&made, seal);
+    let (snapshot, _) = receive_snapshot(&packer, etcd, source, sink).await?;
+    let manifest = SetManifest::from_snapshot(&made.set, taken, snapshot);
+    packer.publish(made, manifest).await
 }
 
-/// Takes a snapshot into a directory, checks it, and returns its manifest entry. It is hashed, and packed if there is a `packer`, while
-/// it arrives.
-pub(crate) async fn snapshot_into(
-    dir: &Path,
+/// Takes a snapshot into a set, and checks it. It is hashed and packed while it arrives. Returns its manifest entry and its content.
+pub(crate) async fn receive_snapshot(
+    packer: &SetPacker,
     etcd: &EtcdCluster,
     source: &SnapshotMember,
-    packer: Option<SetPacker>,
     sink: &dyn EventSink,
-) -> Result<(SnapshotManifest, Option<SetPacker>), BackupError> {
-    let path = dir.join(FILE);
-    let file = tokio::fs::File::from_std(private_file(&path)?);
+) -> Result<(SnapshotManifest, PlainFile), BackupError> {
+    let name = FileName::made_of(FILE);
+    let path = packer.locate_file(&name);
+    let (plain, file) = packer.create_file(&name)?;
     // Each write goes to another thread, and etcd sends pieces of 32 KiB.
-    let mut file = tokio::io::BufWriter::with_capacity(1 << 20, file);
+    let mut file = tokio::io::BufWriter::with_capacity(1 << 20, tokio::fs::File::from_std(file));
     let growing = GrowingFile::default();
-    let follow = || growing.open_follower(&path).map_err(BackupError::io(&path));
-    let (checksum, is_kept) = (ChecksumPass::start(follow()?), packer.is_none());
+    let follow = || {
+        growing
+            .open_follower(plain.path())
+            .map_err(BackupError::io(&path))
+    };
+    let checksum = ChecksumPass::start(follow()?);
+
     let pack = async {
-        let Some(mut packer) = packer else {
-            return Ok(None);
-        };
-        let (name, content) = (FileName::made_of(FILE), follow()?);
-        let work = move || packer.pack_file(&name, content).map(|()| Some(packer));
-        run_blocking(&path, work).await?
+        if !packer.is_compressed() {
+            return Ok(());
+        }
+        let (packer, content) = (packer.clone(), follow()?);
+        run_blocking(&path, move || packer.pack_file(&name, content)).await?
     };
     let receive = async {
         let meter = ProgressMeter::new(sink, "");
@@ -208,7 +207,7 @@ pub(crate) async fn snapshot_into(
         .map_err(BackupError::Snapshot)?;
         growing.mark_complete();
         let sync = async {
-            if is_kept {
+            if !packer.is_compressed() {
                 file.get_ref()
                     .sync_all()
                     .await
@@ -217,13 +216,14 @@ pub(crate) async fn snapshot_into(
             Ok(())
         };
         let describe = async {
-            let read = path.clone();
+            let read = plain.path().to_owned();
             let checked = run_blocking(&path, move || checksum.check_file(&read)).await?;
             describe_snapshot(etcd, source, checked).await
         };
         Ok(tokio::try_join!(describe, sync)?.0)
     };
-    tokio::try_join!(receive, pack)
+    let (snapshot, ()) = tokio::try_join!(receive, pack)?;
+    Ok((snapshot, plain))
 }
 
 async fn describe_snapshot(

@@ -173,10 +173,7 @@ pub(crate) async fn download(
         .open(&part)
         .map_err(failed)?;
     let mut file = tokio::fs::File::from_std(file);
-    let outcome = remote.link.fetch(task, &mut file).await?;
-    if outcome.failed {
-        return Err(remote.module_error("fetch", &outcome).into());
-    }
+    remote.fetch(task, &mut file).await?;
     file.sync_all().await.map_err(failed)?;
     fs::rename(&part, to).map_err(failed)
 }

@@ -140,29 +140,6 @@ impl TemporaryEtcdHost {
             Self::Node(node) => node.version,
         }
     }
-
-    /// Starts etcd from a snapshot on the controller. `dir` is an empty private directory on the controller.
-    ///
-    /// # Errors
-    /// The snapshot can't be restored, etcd doesn't start, or the node is unreachable or lacks disk space.
-    pub async fn start(
-        self,
-        snapshot: &Path,
-        dir: &Path,
-    ) -> Result<TrialResult, TemporaryEtcdError> {
-        match self {
-            Self::Here(programs) => TemporaryEtcd::start(&programs, snapshot, dir)
-                .await
-                .map(|etcd| TrialResult::Here(Box::new(etcd))),
-            Self::Node(mut node) => match node.start(snapshot).await {
-                Ok(()) => Ok(TrialResult::Node(Box::new(node))),
-                Err(why) => {
-                    node.stop().await;
-                    Err(why.into())
-                }
-            },
-        }
-    }
 }
 
 impl fmt::Display for TemporaryEtcdHost {
@@ -218,8 +195,8 @@ impl TrialResult {
     /// Writes a snapshot with its checksum to `into` on the controller, as `etcdctl snapshot save` does.
     ///
     /// # Errors
-    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` exists or can't be written.
-    pub async fn snapshot(&mut self, into: &Path) -> Result<(), TemporaryEtcdError> {
+    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` can't be written.
+    pub async fn snapshot(&mut self, into: File) -> Result<(), TemporaryEtcdError> {
         match self {
             Self::Here(etcd) => etcd.snapshot(into).await,
             Self::Node(etcd) => Ok(etcd.snapshot(into).await?),
@@ -380,17 +357,11 @@ impl TemporaryEtcd {
     /// Writes a snapshot with its checksum to `into`, as `etcdctl snapshot save` does.
     ///
     /// # Errors
-    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` exists or can't be written.
-    pub async fn snapshot(&mut self, into: &Path) -> Result<(), TemporaryEtcdError> {
+    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` can't be written.
+    pub async fn snapshot(&mut self, into: File) -> Result<(), TemporaryEtcdError> {
         const WHAT: &str = "take a snapshot";
-        let failed = |error| TemporaryEtcdError::Io(into.display().to_string(), error);
-        let mut file = tokio::fs::OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(into)
-            .await
-            .map_err(failed)?;
+        let failed = |error| TemporaryEtcdError::Io("the snapshot's file".to_owned(), error);
+        let mut file = tokio::fs::File::from_std(into);
         let late = |_| EtcdError::timeout(WHAT, CALL);
         let mut stream = timeout(CALL, self.client.snapshot())
             .await
@@ -403,8 +374,7 @@ impl TemporaryEtcd {
         {
             file.write_all(piece.blob()).await.map_err(failed)?;
         }
-        file.flush().await.map_err(failed)?;
-        file.sync_all().await.map_err(failed)
+        file.flush().await.map_err(failed)
     }
 
     /// Stops etcd, and waits until it has exited.
@@ -433,10 +403,12 @@ async fn restore(
     dir: &Path,
 ) -> Result<(), TemporaryEtcdError> {
     let name = programs.restorer.display().to_string();
+    // The snapshot may have no name that another process can open, so it is given as the standard input.
+    let snapshot = File::open(snapshot)
+        .map_err(|error| TemporaryEtcdError::Io("the snapshot's file".to_owned(), error))?;
     let mut command = Command::new(&programs.restorer);
     command
-        .args(["snapshot", "restore"])
-        .arg(snapshot)
+        .args(["snapshot", "restore", "/proc/self/fd/0"])
         .args(["--data-dir", "data", "--name", "drill"])
         .args(["--initial-cluster", &format!("drill={PEER}")])
         .args(["--initial-advertise-peer-urls", PEER])
@@ -444,7 +416,7 @@ async fn restore(
         .current_dir(dir)
         .env_clear()
         .env("ETCDCTL_API", "3")
-        .stdin(Stdio::null())
+        .stdin(snapshot)
         .kill_on_drop(true);
     let output = timeout(RESTORE, command.output())
         .await

@@ -12,8 +12,8 @@ use crate::machine::{ProcessSelector, ProcessSignal};
 use crate::{RemoteHost, RemoteHostError, quote};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
+use std::fs::File;
 use std::path::Path;
-use tokio::io::AsyncWriteExt;
 
 /// A restore needs this many times the snapshot's size on disk, and `LOG` bytes for etcd's write-ahead log.
 const ROOM: u64 = 3;
@@ -251,27 +251,16 @@ impl NodeEtcd {
     /// Takes a snapshot, and downloads it to `into` on the controller.
     ///
     /// # Errors
-    /// The node is unreachable, etcdctl fails, or `into` exists or can't be written.
-    pub async fn snapshot(&self, into: &Path) -> Result<(), RemoteHostError> {
+    /// The node is unreachable, etcdctl fails, or `into` can't be written.
+    pub async fn snapshot(&self, into: File) -> Result<(), RemoteHostError> {
         self.run_in_directory(&format!("{CTL} snapshot save saved.db >/dev/null"))
             .await?;
-        let failed = |error: std::io::Error| RemoteHostError {
-            message: format!("{}: {error}", into.display()),
-            hints: Vec::new(),
-        };
-        let mut file = tokio::fs::OpenOptions::new();
-        let file = file.write(true).create_new(true).mode(0o600).open(into);
-        let mut file = file.await.map_err(failed)?;
+        let mut file = tokio::fs::File::from_std(into);
         let from = format!("{}/saved.db", self.dir);
         let task = self
             .remote
             .task("fetch", serde_json::json!({ "src": from }));
-        let outcome = self.remote.link.fetch(task, &mut file).await?;
-        if outcome.failed {
-            return Err(self.remote.module_error("fetch", &outcome));
-        }
-        file.flush().await.map_err(failed)?;
-        file.sync_all().await.map_err(failed)
+        self.remote.fetch(task, &mut file).await
     }
 
     /// Kills all processes that work in the directory, and removes it.

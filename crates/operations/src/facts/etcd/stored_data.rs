@@ -6,10 +6,9 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::GROUP;
 use crate::facts::api_route::former_address;
-use crate::facts::copy_binary;
 use crate::facts::etcd::inspect_machine::DataDirState;
 use crate::facts::urls::host_and_port;
-use kopsrun_backup::UnpackDirectory;
+use kopsrun_backup::PlainFile;
 use kopsrun_backup::snapshot::{self, StoredDatabase};
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
 use kopsrun_cluster::etcd::wal::WalIdentity;
@@ -42,16 +41,18 @@ pub(crate) async fn database(
     site: &ClusterSite,
     host: &RestoreHost,
 ) -> Result<Result<StoredDatabase, String>, StepFailure> {
-    let scratch = UnpackDirectory::new(&site.backups)?;
-    let (path, copy) = (
-        format!("{}/member/snap/db", host.data_dir),
-        scratch.path().join("db"),
-    );
+    let path = format!("{}/member/snap/db", host.data_dir);
     if host.remote.stat(&path).await?.is_none() {
         return Ok(Err(format!("{path} is missing")));
     }
-    copy_binary::download_binary(&host.remote, &path, &copy).await?;
-    let read = tokio::task::spawn_blocking(move || snapshot::read_database(&copy)).await;
+    let (copy, file) = PlainFile::create(&site.backups)?;
+    let task = host
+        .remote
+        .task("fetch", serde_json::json!({ "src": path }));
+    host.remote
+        .fetch(task, &mut tokio::fs::File::from_std(file))
+        .await?;
+    let read = tokio::task::spawn_blocking(move || snapshot::read_database(copy.path())).await;
     Ok(read
         .map_err(|error| StepFailure::new(error.to_string()))?
         .map_err(|damage| damage.to_string()))

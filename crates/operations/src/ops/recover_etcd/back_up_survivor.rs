@@ -8,9 +8,8 @@ use crate::tools::backup::{self, CreateBackupOptions, drill};
 use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
 use kopsrun_backup::snapshot::{FILE, check};
-use kopsrun_backup::{SnapshotSource, UnpackDirectory};
+use kopsrun_backup::{EtcdWorkDirectory, PlainFile, SnapshotSource};
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcd, TemporaryEtcdHost, TrialResult};
 use kopsrun_cluster::etcd::wal;
 use kopsrun_journal::EventSink;
@@ -65,7 +64,6 @@ pub(super) async fn rescue(
         wait.pause(PAUSE, "").await?;
     }
     drop(wait);
-    let scratch = UnpackDirectory::new(&cx.site.backups)?;
     let failed = |error: &dyn std::fmt::Display| {
         StepFailure::new(format!(
             "etcd doesn't start from the data on {name}: {error}"
@@ -75,10 +73,13 @@ pub(super) async fn rescue(
         )
     };
     let ending = read_log(&survivor.host, wal::commit_all).await?;
+    let (content, into) = PlainFile::create(&cx.site.backups)?;
+    let mut directory = None;
     let mut etcd = match place {
         TemporaryEtcdHost::Here(programs) => {
-            copy(survivor, scratch.path()).await?;
-            let etcd = TemporaryEtcd::start_from_data_dir(&programs, scratch.path(), ending).await;
+            let directory = directory.insert(copy(cx, survivor).await?);
+            let etcd =
+                TemporaryEtcd::start_from_data_dir(&programs, directory.path(), ending).await;
             TrialResult::Here(Box::new(etcd.map_err(|error| failed(&error))?))
         }
         TemporaryEtcdHost::Node(mut node) => {
@@ -98,13 +99,13 @@ pub(super) async fn rescue(
             }
         }
     };
-    let path = scratch.path().join(FILE);
-    let taken = etcd.snapshot(&path).await;
+    let taken = etcd.snapshot(into).await;
     let snapshot_manifest = match taken {
-        Ok(()) => describe(survivor, &mut etcd, &path, version).await,
+        Ok(()) => describe(survivor, &mut etcd, content.path(), version).await,
         Err(error) => Err(failed(&error)),
     };
     etcd.stop().await;
+    drop(directory);
     let snapshot_manifest = snapshot_manifest?;
     cx.inform(
         None,
@@ -120,7 +121,7 @@ pub(super) async fn rescue(
         seal: backup::safety_set::choose_encryption(&cx.site, cx)?,
     };
     let origin = SnapshotSource::File {
-        path: &path,
+        content,
         snapshot_manifest: Box::new(snapshot_manifest),
     };
     let set = backup::take_set(&cx.site, &create, origin, None, cx).await?;
@@ -152,7 +153,7 @@ async fn run_playbook_tag(
 }
 
 /// The member's directory below `dir/data`, which nobody else can read.
-async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
+async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirectory, StepFailure> {
     let remote = &survivor.host.remote;
     let io = |error: std::io::Error| {
         StepFailure::new(format!(
@@ -160,32 +161,21 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
             remote.name
         ))
     };
-    let tar = dir.join("data.tar");
-    let file = std::fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&tar)
-        .map_err(io)?;
+    let (tar, file) = PlainFile::create(&cx.site.backups)?;
     let mut file = tokio::fs::File::from_std(file);
     let below = format!("{}/member", survivor.host.data_dir);
     let wal = survivor.host.service.own_wal_dir().map(str::to_owned);
     let paths: Vec<&String> = [&below].into_iter().chain(&wal).collect();
     let task = remote.task("_archive", json!({ "paths": paths }));
-    let outcome = remote
-        .link
-        .fetch(task, &mut file)
-        .await
-        .map_err(RemoteHostError::from)?;
-    if outcome.failed {
-        return Err(remote.module_error("_archive", &outcome).into());
-    }
-    file.sync_all().await.map_err(io)?;
-    let (tar, data) = (tar, dir.join("data"));
+    remote.fetch(task, &mut file).await?;
+
+    let size = file.metadata().await.map_err(io)?.len();
+    let directory = drill::create_work_directory(&cx.site, size, cx)?;
+    let data = directory.path().join("data");
     let prefix = below.trim_start_matches('/').to_owned();
     let unpack = move || -> std::io::Result<()> {
         std::fs::create_dir(&data)?;
-        let mut archive = tar::Archive::new(std::fs::File::open(&tar)?);
+        let mut archive = tar::Archive::new(std::fs::File::open(tar.path())?);
         for entry in archive.entries()? {
             let mut entry = entry?;
             let path = entry.path()?.into_owned();
@@ -223,12 +213,13 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
                 std::io::copy(&mut entry, &mut file)?;
             }
         }
-        std::fs::remove_file(&tar)
+        Ok(())
     };
     tokio::task::spawn_blocking(unpack)
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?
-        .map_err(io)
+        .map_err(io)?;
+    Ok(directory)
 }
 
 /// What the manifest of the set will say of the snapshot.

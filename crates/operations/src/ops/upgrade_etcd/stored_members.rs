@@ -2,7 +2,7 @@
 
 use super::{EtcdUpgrade, UpgradedMember};
 use crate::engine::StepFailure;
-use kopsrun_backup::UnpackDirectory;
+use kopsrun_backup::PlainFile;
 use std::collections::BTreeMap;
 
 pub(super) struct StoredMemberList {
@@ -26,16 +26,13 @@ pub(super) async fn read(
         .iter()
         .find(|one| one.id == member.id)
         .ok_or_else(|| failed(&"the host is no longer an etcd member"))?;
-    let scratch = UnpackDirectory::new(&etcd_upgrade.cx.site.backups)?;
-    let path = scratch.path().join("db");
-    let mut file = tokio::fs::File::create(&path)
-        .await
-        .map_err(|why| failed(&why))?;
+    let (copy, file) = PlainFile::create(&etcd_upgrade.cx.site.backups)?;
+    let mut file = tokio::fs::File::from_std(file);
     etcd.snapshot(own, &mut file, &|_, _| ())
         .await
         .map_err(|why| failed(&why))?;
-    file.sync_all().await.map_err(|why| failed(&why))?;
-    let checked = tokio::task::spawn_blocking(move || kopsrun_backup::snapshot::check(&path)).await;
+    let checked =
+        tokio::task::spawn_blocking(move || kopsrun_backup::snapshot::check(copy.path())).await;
     let stored = checked
         .map_err(|why| failed(&why))?
         .map_err(|why| failed(&why))?

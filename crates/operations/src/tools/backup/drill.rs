@@ -1,7 +1,8 @@
 //! `backup drill`: a throwaway etcd is started from a set and asked; only then the set is VERIFIED.
 
 use super::drill_api_server::ApiServerDrill;
-pub(crate) use super::drill_host::place;
+use super::drill_host::RestoredEtcd;
+pub(crate) use super::drill_host::{create_work_directory, place};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::cluster_identity;
@@ -9,7 +10,7 @@ use crate::tools::backup::{backup_locations, snapshot};
 use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_backup::manifest::{SetGap, SnapshotManifest};
-use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification, UnpackDirectory};
+use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcdError, TemporaryEtcdHost, TrialResult};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
@@ -177,19 +178,17 @@ async fn serve(
     let opened = tokio::task::spawn_blocking(move || of.open(&name, &keys))
         .await
         .map_err(|error| StepFailure::new(error.to_string()))??;
-    let scratch = UnpackDirectory::new(&site.backups)?;
     let failed = |error: &dyn std::fmt::Display| {
         StepFailure::new(format!(
             "etcd can't be restored from the backup set: {error}"
         ))
     };
-    let mut etcd = place
-        .start(opened.path(), scratch.path())
+    let mut restored = RestoredEtcd::start(site, place, opened.path(), sink)
         .await
         .map_err(|error| failed(&error))?;
     let seconds = begin.elapsed().as_secs_f64();
     let checked = async {
-        let compared = compare(&mut etcd, snapshot_manifest, version).await?;
+        let compared = compare(&mut restored.etcd, snapshot_manifest, version).await?;
         let DrillDepth::ApiServer(stop) = depth else {
             return Ok((seconds, compared, None));
         };
@@ -200,15 +199,18 @@ async fn serve(
             set,
             snapshot: snapshot_manifest,
             file: opened.path(),
-            scratch: scratch.path(),
             programs,
             sink,
             stop,
         };
-        Ok((seconds, compared, Box::pin(api_server.run(&etcd)).await?))
+        Ok((
+            seconds,
+            compared,
+            Box::pin(api_server.run(&restored)).await?,
+        ))
     };
     let checked = checked.await;
-    etcd.stop().await;
+    restored.stop().await;
     checked
 }
 

@@ -4,10 +4,14 @@ use super::drill::{DrillPrograms, note};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::status;
+use kopsrun_backup::EtcdWorkDirectory;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, NodeEtcd, TemporaryEtcdHost};
+use kopsrun_cluster::etcd::temporary_etcd::{
+    EtcdBinaries, NodeEtcd, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
+};
 use kopsrun_journal::{EventSink, MessageLevel};
+use std::path::Path;
 
 /// Where an etcd can be started that fits data of this version: of its own minor version, else of the next one. The configured
 /// directory comes first, then PATH, then the nodes, each with its own programs; or just `node`, where the data are already.
@@ -59,6 +63,68 @@ pub(crate) async fn place(
     })
     .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR")
     .hint("or put etcdctl and etcdutl beside etcd on an etcd host"))
+}
+
+/// A temporary etcd that serves a snapshot.
+pub(super) struct RestoredEtcd {
+    pub(super) etcd: TrialResult,
+    /// Where it works, if it runs on the controller.
+    pub(super) directory: Option<EtcdWorkDirectory>,
+}
+
+impl RestoredEtcd {
+    /// # Errors
+    /// The snapshot can't be restored, etcd doesn't start, or the node is unreachable or lacks disk space.
+    pub(super) async fn start(
+        site: &ClusterSite,
+        place: TemporaryEtcdHost,
+        snapshot: &Path,
+        sink: &dyn EventSink,
+    ) -> Result<Self, StepFailure> {
+        match place {
+            TemporaryEtcdHost::Here(programs) => {
+                let size = std::fs::metadata(snapshot).map_or(u64::MAX, |meta| meta.len());
+                let directory = create_work_directory(site, size, sink)?;
+                let etcd = TemporaryEtcd::start(&programs, snapshot, directory.path()).await;
+                let etcd = etcd.map_err(|why| StepFailure::new(why.to_string()))?;
+                Ok(Self {
+                    etcd: TrialResult::Here(Box::new(etcd)),
+                    directory: Some(directory),
+                })
+            }
+            TemporaryEtcdHost::Node(mut node) => {
+                if let Err(why) = node.start(snapshot).await {
+                    node.stop().await;
+                    return Err(why.into());
+                }
+                Ok(Self {
+                    etcd: TrialResult::Node(Box::new(node)),
+                    directory: None,
+                })
+            }
+        }
+    }
+
+    pub(super) async fn stop(self) {
+        self.etcd.stop().await;
+    }
+}
+
+/// The directory for a temporary etcd on the controller with `size` bytes of data. The operator is told if it is not in memory.
+pub(crate) fn create_work_directory(
+    site: &ClusterSite,
+    size: u64,
+    sink: &dyn EventSink,
+) -> Result<EtcdWorkDirectory, StepFailure> {
+    let directory = EtcdWorkDirectory::create(&site.backups, size)?;
+    if directory.is_on_disk() {
+        let text = format!(
+            "too little room in memory or in /dev/shm: the data is unencrypted in {} while etcd runs",
+            directory.path().display()
+        );
+        note(sink, MessageLevel::Info, text);
+    }
+    Ok(directory)
 }
 
 /// The first node that has an etcd for such data.

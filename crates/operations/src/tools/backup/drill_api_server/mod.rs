@@ -12,6 +12,7 @@ pub mod trial_start;
 
 use super::drill::{DrillPrograms, note};
 use super::drill_host;
+use super::drill_host::RestoredEtcd;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
@@ -23,7 +24,7 @@ use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{ApiServerReads, BackupSet};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcdHost, TrialResult};
+use kopsrun_cluster::etcd::temporary_etcd::TrialResult;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::{EventSink, MessageLevel};
 use kopsrun_safe_types::secret::Secret;
@@ -39,8 +40,6 @@ pub(super) struct ApiServerDrill<'a> {
     pub(super) snapshot: &'a SnapshotManifest,
     /// The snapshot, unpacked.
     pub(super) file: &'a Path,
-    /// Where the temporary etcd works, if it runs on the controller.
-    pub(super) scratch: &'a Path,
     pub(super) programs: &'a DrillPrograms,
     pub(super) sink: &'a dyn EventSink,
     pub(super) stop: &'a CancellationToken,
@@ -63,7 +62,7 @@ impl ApiServerDrill<'_> {
     /// None: no API server was started, and a note says why.
     pub(super) async fn run(
         &self,
-        etcd: &TrialResult,
+        etcd: &RestoredEtcd,
     ) -> Result<Option<ApiServerReads>, StepFailure> {
         if !self.set.manifest.has_kubernetes() {
             let text = "the backup set has no Kubernetes objects, so no API server is started";
@@ -90,7 +89,7 @@ impl ApiServerDrill<'_> {
     /// `read` gets a client of the API server, and whether that has encryption keys.
     pub(super) async fn read_with<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
-        etcd: &TrialResult,
+        etcd: &RestoredEtcd,
         read: &impl Fn(KubeClient, bool) -> F,
     ) -> Result<T, StepFailure> {
         match self.read_anywhere(etcd, read).await {
@@ -105,17 +104,19 @@ impl ApiServerDrill<'_> {
     /// With the API server's version.
     async fn read_anywhere<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
-        etcd: &TrialResult,
+        etcd: &RestoredEtcd,
         read: &impl Fn(KubeClient, bool) -> F,
     ) -> Result<(T, ReleaseVersion), ApiDrillError> {
         let config = self.read_encryption_config().await?;
         let config = config.as_ref();
         let mut control_plane_hosts = groups::control_plane_hosts(self.site);
-        match etcd {
+        match &etcd.etcd {
             TrialResult::Here(_) => {
                 let found = ApiServerProgram::find_on_controller(self.programs, self.version());
-                if let Some(program) = found.await {
-                    let directory = EtcdDirectory::on_controller(self.scratch);
+                if let Some(directory) = &etcd.directory
+                    && let Some(program) = found.await
+                {
+                    let directory = EtcdDirectory::on_controller(directory.path());
                     return self.read_in(&directory, &program, config, read).await;
                 }
             }
@@ -157,20 +158,18 @@ impl ApiServerDrill<'_> {
             return Ok(None);
         };
         let of = ReleaseVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
-        let Some(node) =
+        let Some(mut etcd) =
             drill_host::on_node(self.site, (of, None), None, Some(remote), self.sink).await
         else {
             return Ok(None);
         };
-        // The first etcd has shown that the snapshot is sound.
-        let started = TemporaryEtcdHost::Node(node).start(self.file, self.scratch);
-        let etcd = match started.await {
-            Ok(TrialResult::Node(etcd)) => etcd,
-            Ok(TrialResult::Here(_)) => return Ok(None),
-            Err(why) => return Err(ApiDrillError::Unavailable(why.to_string())),
+        let reads = async {
+            // The first etcd has shown that the snapshot is sound, so a failure here says nothing about the set.
+            etcd.start(self.file).await?;
+            self.read_in(&EtcdDirectory::on_node(&etcd), &program, config, read)
+                .await
         };
-        let directory = EtcdDirectory::on_node(&etcd);
-        let reads = self.read_in(&directory, &program, config, read).await;
+        let reads = reads.await;
         etcd.stop().await;
         reads.map(Some)
     }

@@ -9,13 +9,14 @@ pub use select::ObjectSelection;
 
 use super::drill::{DrillPrograms, place};
 use super::drill_api_server::ApiServerDrill;
+use super::drill_host::RestoredEtcd;
 use super::inspect_backup;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::api_resources::ServedResource;
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::snapshot::history::{ObjectHistory, ObjectKey, read_history};
-use kopsrun_backup::{BackupSet, PlainFile, UnpackDirectory};
+use kopsrun_backup::{BackupSet, PlainFile};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_journal::EventSink;
 use read::SnapshotObjectReader;
@@ -137,11 +138,8 @@ impl SetObjectSource<'_> {
         } = *self;
         let snapshot = OpenSnapshot::read(site, set).await?;
         let version = ReleaseVersion::parse(&snapshot.manifest.etcd_version).unwrap_or_default();
-        let scratch = UnpackDirectory::new(&site.backups)?;
-        let etcd = place(site, version, programs, None, sink)
-            .await?
-            .start(snapshot.file.path(), scratch.path())
-            .await;
+        let place = place(site, version, programs, None, sink).await?;
+        let etcd = RestoredEtcd::start(site, place, snapshot.file.path(), sink).await;
         let etcd = etcd.map_err(|why| {
             StepFailure::new(format!(
                 "no temporary etcd starts from the backup set: {why}"
@@ -152,7 +150,6 @@ impl SetObjectSource<'_> {
             set,
             snapshot: &snapshot.manifest,
             file: snapshot.file.path(),
-            scratch: scratch.path(),
             programs,
             sink,
             stop,

@@ -26,7 +26,7 @@ use crate::facts::node::{self, api};
 use crate::tools::backup::{drill_host, snapshot};
 use crate::wording::{count_of, describe_last_error};
 use futures::future::BoxFuture;
-use kopsrun_backup::{BackupSet, UnpackDirectory};
+use kopsrun_backup::{BackupSet, PlainFile};
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, KubeIdentity};
@@ -196,19 +196,16 @@ impl TrialStart {
         wait: WaitControl<'_>,
     ) -> Result<String, StepFailure> {
         let (etcd, source) = snapshot::choose(site, &kopsrun_journal::NullSink).await?;
-        let scratch = UnpackDirectory::new(&site.backups)?;
-        let file = scratch.path().join("snapshot.db");
+        let (file, into) = PlainFile::create(&site.backups)?;
         let failed = |why: &dyn std::fmt::Display| {
             StepFailure::new(format!("no snapshot can be taken: {why}"))
         };
-        let mut into = tokio::fs::File::create(&file)
-            .await
-            .map_err(|why| failed(&why))?;
+        let mut into = tokio::fs::File::from_std(into);
         let taken = etcd.snapshot(&source.member, &mut into, &|_, _| {}).await;
         taken.map_err(|why| failed(&why))?;
-        let checked = kopsrun_backup::snapshot::check(&file).map_err(|why| failed(&why))?;
+        let checked = kopsrun_backup::snapshot::check(file.path()).map_err(|why| failed(&why))?;
         let data = TrialData {
-            file: &file,
+            file: file.path(),
             size: checked.size,
             etcd_version: &source.etcd_version,
             resources: &checked.summary.resources,
