@@ -8,6 +8,8 @@
 #   kopsrun        end the remaining pods, and delete the node; this can't be undone
 #   tag reset      remove the kubelet's credentials, so that it cannot rejoin the cluster
 #   kopsrun        take its etcd member out of the API servers' settings
+#   tag remove-keys
+#                  delete the cluster's private keys; kopsrun leaves out the last copy of a CA's key
 # If the removal is rolled back before the node is deleted:
 #   tag start      undo stop-pods and stop
 # No tag runs on a machine that is powered off (--fenced).

@@ -428,7 +428,8 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     assert!(!unit.contains("10.99.0.11"), "{unit}");
     lab.kopsrun(&["remove-node", "node2", "--yes", "--without-backup"])
         .says(5, &["2 voters would be left"]);
-    lab.sh("node1", "rm -f /etc/kubernetes/admin.conf");
+    let keys = "grep -rls -e 'PRIVATE KEY' -e client-key-data /etc/ssl/etcd /etc/kubernetes /root/.kube; :";
+    assert_eq!(lab.sh("node1", keys), "");
     ClusterCheck::new(cluster, &control_planes[1..], &nodes[1..])
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a control plane's removal");

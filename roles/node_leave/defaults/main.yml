@@ -5,3 +5,5 @@ node_leaves: [kubelet]
 node_leaves_pods: []
 # The kubelet's --kubeconfig.
 node_kubeconfig: /etc/kubernetes/kubelet.conf
+# Files and directories with keys of the cluster. kopsrun finds them by their content.
+node_keys: []

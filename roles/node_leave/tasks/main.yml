@@ -61,3 +61,9 @@
 - name: Remove the Kubernetes configuration
   import_tasks: reset.yml
   tags: reset
+
+- name: Delete the cluster's keys
+  command:
+    argv: "{{ ['rm', '-rf', '--'] + node_keys }}"
+  when: node_keys | length > 0
+  tags: remove-keys

@@ -116,6 +116,28 @@ fn a_member_moves_to_another_machine_and_back_from_a_dead_one() {
     cluster.is_whole(ALL, "after node4 was lost");
 }
 
+/// Proves docs/security.md: "A host that leaves keeps no key of the cluster".
+#[test]
+#[ignore = "make test-full"]
+fn a_host_that_leaves_during_a_rotation_keeps_no_key() {
+    let cluster = with_a_spare("keys");
+    let list_keys = || {
+        cluster.lab.sh(
+            "node3",
+            "grep -rls 'PRIVATE KEY' /etc/ssl/etcd /var/lib/kopsrun-rotation; :",
+        )
+    };
+    cluster
+        .lab
+        .succeed(&["certs", "rotate", "--yes", "--without-backup"]);
+    assert!(list_keys().contains("/ca-key.pem") && list_keys().contains("kopsrun-rotation"));
+
+    cluster.replace("node3", &["--with", "node4"]).says(0, &[]);
+
+    assert_eq!(list_keys(), "");
+    cluster.is_whole(["node1", "node2", "node4"], "after the move");
+}
+
 #[test]
 #[ignore = "make test-full"]
 fn a_healthy_member_is_set_up_anew_only_on_request() {

@@ -84,6 +84,11 @@ impl EncryptionKey {
         self.provider == IDENTITY
     }
 
+    /// False for `identity`, and for a KMS, which keeps its key itself.
+    pub(crate) fn has_secret(&self) -> bool {
+        !self.secret.expose().is_empty()
+    }
+
     /// As values in etcd name it.
     pub(crate) fn id(&self) -> ProviderKey {
         (self.provider.clone(), self.name.clone())

@@ -58,7 +58,7 @@ impl Operation for RemoveOptions {
             RemoveGoal::Remove => {
                 OperationReport::done(format!("{node} is removed from the cluster"))
                     .hint(format!("remove {node} from the inventory"))
-                    .hint("wipe its disk: private keys and data of the cluster may still be on it")
+                    .hint("wipe its disk: data of the cluster may still be on it")
             }
         };
         Ok(ended.into_report(cx, done, &format!("{node} stays in the cluster")))

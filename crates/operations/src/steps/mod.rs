@@ -24,6 +24,7 @@ pub(crate) mod publish_trust;
 pub mod readiness;
 pub(crate) mod reconfigure;
 pub mod remove;
+pub(crate) mod remove_keys;
 pub mod rolling;
 pub mod route;
 pub(crate) mod serving_certificate;

@@ -5,6 +5,7 @@ pub(crate) mod etcd_files;
 pub(crate) mod etcd_member_certs;
 pub(crate) mod host_credentials;
 pub(crate) mod kubelet_files;
+pub(crate) mod leftover_keys;
 pub mod list_certs;
 pub(crate) mod rotation;
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub mod parse_labels;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{PLANES, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::machine::read_machine;
 use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
@@ -302,6 +303,13 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
     let found =
         fitting.find(|host| find(site, nodes, host).is_some_and(|found| name(found) == node));
     found.map(|host| host.to_string())
+}
+
+/// Whether the machine is set up as a node. A kubelet without a kubeconfig only runs static pods,
+/// as on an external etcd host of kubeadm.
+pub(crate) async fn is_node(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let kubeconfig = read_machine(remote).await?.kubelet_kubeconfig();
+    Ok(remote.stat(&kubeconfig).await?.is_some())
 }
 
 /// The node lives on this machine, not on an earlier one at its address.

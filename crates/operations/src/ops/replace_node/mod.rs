@@ -18,7 +18,7 @@ use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
 use crate::steps::order::{MemberParts, NodePlacement, order_steps};
 use crate::steps::outcome;
-use crate::steps::{drain, host_key, join, readiness, remove, route};
+use crate::steps::{drain, host_key, join, readiness, remove, remove_keys, route};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{RunEnd, RunState};
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,20 @@ impl ReplaceOptions {
             ),
             ..PlanEffects::default()
         }
+    }
+
+    /// The old machine leaves for good, and can be reached.
+    fn retires_machine(&self, facts: &ReplaceFindings) -> bool {
+        let (old, new) = self.hosts();
+        let leave = facts.node.as_ref().and_then(|found| found.leave.as_ref());
+        old != new
+            && match leave {
+                Some(leave) => leave.has_machine(),
+                None => facts
+                    .member
+                    .as_ref()
+                    .is_some_and(|member| member.leaves_etcd_host),
+            }
     }
 
     fn key_consent(&self) -> host_key::KeyConsent {
@@ -149,6 +163,9 @@ impl Operation for ReplaceOptions {
         let node = facts.node.as_ref().map(|found| self.plan_node(cx, found));
         let mut node = node.unwrap_or_default();
         node.leave = node.leave.with_effects(self.list_effects(&cx.site));
+        let remove_keys = self
+            .retires_machine(facts)
+            .then(|| remove_keys::step(cx, &self.node));
         let title = match self.hosts() {
             (old, new) if old == new => format!("Replace {old}"),
             (old, new) => format!("Replace {old} with {new}"),
@@ -165,7 +182,7 @@ impl Operation for ReplaceOptions {
             };
             return Ok(OperationPlan::new(
                 title,
-                order_steps(&node, &member.plan_parts()),
+                order_steps(&node, &member.plan_parts()).ends_with(remove_keys),
             ));
         }
         let key = facts
@@ -176,7 +193,7 @@ impl Operation for ReplaceOptions {
             opening: key.unwrap_or_default(),
             ..MemberParts::default()
         };
-        let mut part = order_steps(&node, &no_member);
+        let mut part = order_steps(&node, &no_member).ends_with(remove_keys);
         if playbook_path::is_edited(&cx.site, &cx.run, "replace-node.yml")? {
             part.notes.push("your replace-node.yml doesn't run here: it is for etcd members; nodes use remove-node.yml and add-node.yml".to_owned());
         }

@@ -49,6 +49,7 @@ impl MemberFindings {
             title: title(request),
             kube: Some(cluster.kube.clone()),
             new_key: None,
+            leaves_etcd_host: false,
             notes: Vec::new(),
             main: CheckedMemberChange::new(&cluster.cx.site, &facts, plan),
             for_events: None,

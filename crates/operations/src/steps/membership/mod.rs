@@ -81,6 +81,8 @@ pub(crate) struct MemberFindings {
     pub(crate) kube: Option<KubeClient>,
     /// The host key of the new machine, if it is not confirmed. Then only a plan is shown.
     pub(crate) new_key: Option<UnconfirmedKey>,
+    /// The member moves away from a machine that can be reached, and that is no Kubernetes node.
+    pub(crate) leaves_etcd_host: bool,
     /// Beside those of the changes.
     notes: Vec<String>,
     main: CheckedMemberChange,
@@ -199,11 +201,20 @@ async fn check_consequences(
             options.target_host()
         )));
     }
+    let leaves_etcd_host = match main
+        .context
+        .as_ref()
+        .and_then(|context| context.old_remote.as_ref())
+    {
+        Some(old) => !node::is_node(old).await?,
+        None => false,
+    };
     let changes = std::iter::once(&main).chain(&for_events);
     for context in changes.filter_map(|change| change.context.as_ref()) {
         context.check_step_file().await?;
     }
     Ok(MemberFindings {
+        leaves_etcd_host,
         title: title(options),
         kube,
         new_key,

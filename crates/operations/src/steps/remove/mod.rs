@@ -121,6 +121,11 @@ impl RemoveFindings {
         &self.facts.node
     }
 
+    /// The machine that was this node can still be reached.
+    pub(crate) fn has_machine(&self) -> bool {
+        self.facts.in_inventory && !self.facts.machine_is_gone()
+    }
+
     pub(crate) fn kube(&self) -> &KubeClient {
         &self.context.kube
     }

@@ -9,6 +9,7 @@ use crate::facts::concurrent_maintenance;
 use crate::facts::etcd::events;
 use crate::steps::fence::HostFence;
 use crate::steps::membership::remove_member;
+use crate::steps::remove_keys;
 use crate::steps::route::balancers::UpdateBalancers;
 use crate::steps::update_apiservers::UpdateApiServers;
 use kopsrun_cluster::kube::NodeCordon;
@@ -121,7 +122,7 @@ impl RemoveFindings {
             facts.machine_is_gone(),
             self.options.goal == RemoveGoal::Remove,
         );
-        let leaves_machine = leaves && facts.in_inventory && !is_gone;
+        let leaves_machine = leaves && self.has_machine();
         let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, (REMOVE, host));
         let step = |is_needed: bool, step: StepDefinition<RemoveContext>| {
             is_needed.then(|| step.bind_context(removal))
@@ -161,6 +162,8 @@ impl RemoveFindings {
         .ends_with(step(leaves_machine, steps::reset::step(node)))
         .ends_with(self.update_api_servers().map(UpdateApiServers::step))
         .followed_by(self.routes.update_keepalived())
+        // A replacement may still need the keys, and deletes them at its own end.
+        .ends_with((leaves_machine && !self.options.replaced).then(|| remove_keys::step(cx, host)))
         .followed_by(hook(HookMoment::After))
     }
 

@@ -41,7 +41,8 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
             "volumes",
             "stop-kubelet",
             "delete-node",
-            "reset"
+            "reset",
+            "remove-keys"
         ]
     );
     assert_eq!(

@@ -7,6 +7,7 @@ use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
 use crate::steps::leave::{self, STEP_FILE};
+use crate::steps::remove_keys;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
@@ -89,7 +90,7 @@ impl RemoveContext {
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
         if self.remote.is_some() {
-            for part in ["stop-pods", "stop", "start", "reset"] {
+            for part in ["stop-pods", "stop", "start", "reset", remove_keys::TAG] {
                 self.parts().check(&self.host, part, IndexMap::new())?;
             }
         }
