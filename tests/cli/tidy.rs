@@ -76,6 +76,41 @@ fn only_cli_reads_the_environment_and_the_terminal() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// What a kubelet can write is read through `kopsrun_cluster::kube`, whose type `WrittenBy` makes the reader choose a use.
+#[test]
+fn fields_that_a_kubelet_writes_are_not_read_directly() {
+    let fields = [
+        "node.metadata.labels",
+        "node.metadata.annotations",
+        "node.status.as_ref",
+        ".node_info",
+        "status.addresses",
+        "status.allocatable",
+        "spec.provider_id",
+    ];
+    let mut wrong = Vec::new();
+    for path in controller_sources() {
+        if path.starts_with(root().join("crates/cluster/src/kube"))
+            || path.to_string_lossy().ends_with("tests.rs")
+        {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("readable");
+        let code = text
+            .split("#[cfg(test)]\nmod tests")
+            .next()
+            .unwrap_or_default();
+        // A Node that is made up for a plan may be written.
+        let code: String = code
+            .replace("labels.get_or_insert", "")
+            .split_whitespace()
+            .collect();
+        let read = fields.iter().filter(|field| code.contains(**field));
+        wrong.extend(read.map(|field| format!("{}: {field}", path.display())));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 /// The list in ARCHITECTURE.md is the order of the layers.
 #[test]
 fn crates_use_only_the_crates_below_them() {

@@ -6,7 +6,7 @@
 use super::policy::{FleetState, HealingPause, HostHistory, NodeIncident};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{
-    CORDON, ConfigMap, KubeClient, KubeError, Node, WriteResult, cordoned_by,
+    CORDON, ConfigMap, KubeClient, KubeError, Node, WriteResult, annotations, cordoned_by,
 };
 use kopsrun_operations::facts::node;
 use serde::{Deserialize, Serialize};
@@ -198,11 +198,7 @@ impl HealingStateStore {
         // `kubectl uncordon` leaves our note of the cordon behind. It means nothing then, so a failure here doesn't count.
         if let Some(node) = &node
             && cordoned_by(node).is_none()
-            && node
-                .metadata
-                .annotations
-                .iter()
-                .any(|all| all.contains_key(CORDON))
+            && annotations(node).take_for_own_node().contains_key(CORDON)
             && let Err(why) = self.kube.annotate(node, CORDON, None).await
         {
             tracing::debug!("{name} keeps the note of a cordon that has ended: {why}");

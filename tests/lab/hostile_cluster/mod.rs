@@ -1,6 +1,7 @@
 //! Nodes of a real Kubernetes in an attacker's hands: their kubeconfig, kubelet, API server, files and agent. Needs root and the lab.
 
 mod planted;
+mod tenant;
 
 use crate::hostile_agent::{take_over, withstands, words};
 use crate::machines::TestLab;

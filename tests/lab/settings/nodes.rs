@@ -91,6 +91,20 @@ fn kube_proxy_and_add_ons_are_changed_or_rolled_back(cluster: &KubeCluster) {
         proxy(json!({ "featureGates": { "NoSuchGate": true } })),
         proxy(json!({ "metricsBindAddress": "0.0.0.0:10299" })),
     );
+    // A tenant's pod has kube-proxy's label, and the name of a pod that he wants deleted.
+    for (namespace, label) in [
+        ("default", "--labels=k8s-app=kube-proxy"),
+        ("kube-system", "--labels=app=bystander"),
+    ] {
+        cluster.kubectl(&[
+            "run",
+            "bystander",
+            "-n",
+            namespace,
+            label,
+            "--image=lab/idle:1",
+        ]);
+    }
     declare(lab, &bad);
     apply(lab, &[]).says(2, &["NoSuchGate", "kube-proxy has its old settings back"]);
     let mut variables = good;
@@ -107,6 +121,16 @@ fn kube_proxy_and_add_ons_are_changed_or_rolled_back(cluster: &KubeCluster) {
     for host in NODES {
         // 10299
         lab.sh(host, "grep -q ':283B ' /proc/net/tcp /proc/net/tcp6");
+    }
+    for namespace in ["default", "kube-system"] {
+        cluster.kubectl(&[
+            "delete",
+            "pod",
+            "bystander",
+            "-n",
+            namespace,
+            "--grace-period=1",
+        ]);
     }
     add_on("lab/missing:1");
     apply(lab, &["--ready-timeout=20s"]).says(2, &["has its earlier pods back"]);

@@ -18,6 +18,7 @@ mod request;
 mod serving_certificate;
 mod temporary_account;
 mod tunnel_connector;
+mod written_by;
 
 pub use error::KubeError;
 pub use event_recorder::{EventRecorder, NodeEvent};
@@ -25,8 +26,9 @@ pub use k8s_openapi::api::coordination::v1::Lease;
 pub use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service};
 pub use kubeconfig::AdminCredentials;
 pub use node::{
-    CORDON, NodeCordon, NodeTaint, cordoned_at, cordoned_by, is_on, is_ready, is_unreachable,
-    kubelet_version, machine_id, ready, taints,
+    CORDON, NodeCordon, NodeTaint, addresses, allocatable, annotations, conditions, cordoned_at,
+    cordoned_by, is_on, is_ready, is_unreachable, kubelet_version, labels, machine_id, provider_id,
+    ready, system_info, taints,
 };
 pub use optimistic_write::WriteResult;
 pub use pod::{
@@ -34,6 +36,7 @@ pub use pod::{
 };
 pub use request::KubeIdentity;
 pub use temporary_account::TemporaryAccount;
+pub use written_by::{Kubelet, Tenant, WrittenBy};
 
 use crate::RemoteHostError;
 use crate::failover_dialer::FailoverDialer;
@@ -210,8 +213,11 @@ impl KubeClient {
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
-    pub async fn objects(&self, path: &str) -> Result<Option<Vec<Value>>, KubeError> {
-        none_if_missing(self.list(&describe_read(path), path).await)
+    pub async fn objects(
+        &self,
+        path: &str,
+    ) -> Result<WrittenBy<Tenant, Option<Vec<Value>>>, KubeError> {
+        none_if_missing(self.list(&describe_read(path), path).await).map(WrittenBy::new)
     }
 
     /// [`Self::objects`] for a list that grows with the cluster: only a page is in memory at a time. An unknown kind has no objects.
@@ -221,8 +227,9 @@ impl KubeClient {
     pub async fn for_each_object(
         &self,
         path: &str,
-        visit: impl FnMut(Value),
+        mut visit: impl FnMut(WrittenBy<Tenant, Value>),
     ) -> Result<(), KubeError> {
+        let visit = |object| visit(WrittenBy::new(object));
         let what = describe_read(path);
         ignore_missing(
             self.visit_list(&what, path, list::LONGEST_STREAM, visit)

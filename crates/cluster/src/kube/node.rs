@@ -1,8 +1,9 @@
 //! Reads nodes, cordons them, and changes their labels and taints.
 
-use super::{KubeClient, KubeError, ignore_missing};
-use k8s_openapi::api::core::v1::Node;
+use super::{KubeClient, KubeError, Kubelet, Tenant, WrittenBy, ignore_missing};
+use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeCondition, NodeStatus, NodeSystemInfo};
 use k8s_openapi::api::storage::v1::CSINode;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use serde::{Deserialize, Serialize};
@@ -176,7 +177,8 @@ impl KubeClient {
     pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
         let mut volumes = Vec::new();
-        let keep_own = |one: Value| {
+        let keep_own = |one: WrittenBy<Tenant, Value>| {
+            let one = one.take_from_administrator();
             if one["spec"]["nodeName"] == node {
                 let volume = one["spec"]["source"]["persistentVolumeName"].as_str();
                 let name = volume.or(one["metadata"]["name"].as_str());
@@ -209,24 +211,67 @@ impl KubeClient {
     }
 }
 
+static NO_ENTRIES: BTreeMap<String, String> = BTreeMap::new();
+
+/// Only an administrator can write those that begin with `node-role.kubernetes.io/`.
+pub fn labels(node: &Node) -> WrittenBy<Kubelet, &BTreeMap<String, String>> {
+    WrittenBy::new(node.metadata.labels.as_ref().unwrap_or(&NO_ENTRIES))
+}
+
+pub fn annotations(node: &Node) -> WrittenBy<Kubelet, &BTreeMap<String, String>> {
+    WrittenBy::new(node.metadata.annotations.as_ref().unwrap_or(&NO_ENTRIES))
+}
+
+/// A kubelet can set it once, if nobody else has.
+pub fn provider_id(node: &Node) -> WrittenBy<Kubelet, Option<&str>> {
+    WrittenBy::new(
+        node.spec
+            .as_ref()
+            .and_then(|spec| spec.provider_id.as_deref()),
+    )
+}
+
+pub fn addresses(node: &Node) -> WrittenBy<Kubelet, &[NodeAddress]> {
+    read_status(node, |status| status.addresses.as_deref()).map(Option::unwrap_or_default)
+}
+
+pub fn conditions(node: &Node) -> WrittenBy<Kubelet, &[NodeCondition]> {
+    read_status(node, |status| status.conditions.as_deref()).map(Option::unwrap_or_default)
+}
+
+pub fn allocatable(node: &Node) -> WrittenBy<Kubelet, Option<&BTreeMap<String, Quantity>>> {
+    read_status(node, |status| status.allocatable.as_ref())
+}
+
+pub fn system_info(node: &Node) -> WrittenBy<Kubelet, Option<&NodeSystemInfo>> {
+    read_status(node, |status| status.node_info.as_ref())
+}
+
+fn read_status<'a, T>(
+    node: &'a Node,
+    field: impl FnOnce(&'a NodeStatus) -> Option<T>,
+) -> WrittenBy<Kubelet, Option<T>> {
+    WrittenBy::new(node.status.as_ref().and_then(field))
+}
+
 /// The version of the node's kubelet, like `v1.34.2`.
-pub fn kubelet_version(node: &Node) -> &str {
-    let info = node.status.as_ref().and_then(|s| s.node_info.as_ref());
-    info.map_or("", |info| info.kubelet_version.as_str())
+pub fn kubelet_version(node: &Node) -> WrittenBy<Kubelet, &str> {
+    system_info(node).map(|info| info.map_or("", |info| info.kubelet_version.as_str()))
 }
 
 /// The id of the machine that the node was last seen on (`/etc/machine-id`).
-pub fn machine_id(node: &Node) -> Option<&str> {
-    let info = node.status.as_ref()?.node_info.as_ref()?;
-    Some(info.machine_id.as_str()).filter(|id| !id.is_empty())
+pub fn machine_id(node: &Node) -> WrittenBy<Kubelet, Option<&str>> {
+    system_info(node).map(|info| Some(info?.machine_id.as_str()).filter(|id| !id.is_empty()))
 }
 
 /// Whether the node was last seen on the machine with this id, as far as it is known.
 pub fn is_on(node: &Node, machine: &str) -> bool {
-    machine_id(node).is_none_or(|id| id == machine)
+    machine_id(node)
+        .take_to_confirm()
+        .is_none_or(|id| id == machine)
 }
 
-/// The taints that a node has now.
+/// The taints that a node has now. Only an administrator can change them.
 pub fn taints(node: &Node) -> Vec<NodeTaint> {
     let spec = node.spec.as_ref();
     let taints = spec.and_then(|s| s.taints.as_deref()).unwrap_or_default();
@@ -240,10 +285,10 @@ pub fn taints(node: &Node) -> Vec<NodeTaint> {
 
 /// Returns the status of the node's Ready condition: `True`, `False`, or `Unknown` if its kubelet doesn't report.
 pub fn ready(node: &Node) -> &str {
-    let status = node.status.as_ref();
-    status
-        .and_then(|s| s.conditions.as_ref())
-        .and_then(|all| all.iter().find(|c| c.type_ == "Ready"))
+    conditions(node)
+        .take_for_own_node()
+        .iter()
+        .find(|c| c.type_ == "Ready")
         .map_or("Unknown", |c| c.status.as_str())
 }
 
@@ -264,11 +309,7 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     let wrote = cordon_entry(node);
     let manager = wrote.and_then(|entry| entry.manager.clone());
     let since = cordoned_at(node).map(|time| time.strftime("%F %T UTC").to_string());
-    let note = node
-        .metadata
-        .annotations
-        .as_ref()
-        .and_then(|a| a.get(CORDON));
+    let note = annotations(node).take_for_own_node().get(CORDON);
     let ours = note.is_some() && manager.as_deref().is_none_or(|m| m == MANAGER);
     let by = match (note, manager) {
         (Some(note), _) if ours => note.clone(),

@@ -1,7 +1,7 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
 use super::list::{LONGEST_STREAM, ListItem};
-use super::{KubeClient, KubeError, ignore_missing, none_if_missing};
+use super::{KubeClient, KubeError, Tenant, WrittenBy, ignore_missing, none_if_missing};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
@@ -76,8 +76,9 @@ impl KubeClient {
     pub async fn for_each_pod(
         &self,
         namespace: Option<&str>,
-        visit: impl FnMut(Pod),
+        mut visit: impl FnMut(WrittenBy<Tenant, Pod>),
     ) -> Result<(), KubeError> {
+        let visit = |pod| visit(WrittenBy::new(pod));
         let scope = namespace.map(|name| format!("namespaces/{name}/"));
         let path = format!("/api/v1/{}pods", scope.unwrap_or_default());
         self.visit_list("list pods", &path, LONGEST_STREAM, visit)
@@ -88,7 +89,11 @@ impl KubeClient {
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
-    pub async fn pods_on(&self, node: &str, selector: &str) -> Result<Vec<Pod>, KubeError> {
+    pub async fn pods_on(
+        &self,
+        node: &str,
+        selector: &str,
+    ) -> Result<WrittenBy<Tenant, Vec<Pod>>, KubeError> {
         Ok(self.pods_with_version(node, selector).await?.0)
     }
 
@@ -100,7 +105,7 @@ impl KubeClient {
         &self,
         node: &str,
         selector: &str,
-    ) -> Result<(Vec<Pod>, PodListVersion), KubeError> {
+    ) -> Result<(WrittenBy<Tenant, Vec<Pod>>, PodListVersion), KubeError> {
         let api: Api<Pod> = Api::all(self.client.clone());
         let fields = format!("spec.nodeName={node}");
         let here = ListParams::default().fields(&fields).labels(selector);
@@ -113,7 +118,7 @@ impl KubeClient {
                 .disable_bookmarks(),
             resource_version: list.metadata.resource_version.unwrap_or_default(),
         };
-        Ok((list.items, version))
+        Ok((WrittenBy::new(list.items), version))
     }
 
     /// Ends when the list may be out of date: one of its pods has changed, another has come, or the watch has failed.
@@ -235,15 +240,15 @@ impl KubeClient {
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. It also fails if a PDB can't be parsed.
-    pub async fn budgets(&self) -> Result<Vec<DisruptionBudget>, KubeError> {
+    pub async fn budgets(&self) -> Result<WrittenBy<Tenant, Vec<DisruptionBudget>>, KubeError> {
         for version in ["v1", "v1beta1"] {
             let path = format!("/apis/policy/{version}/poddisruptionbudgets");
             let all = self.list("read the poddisruptionbudgets", &path).await;
             if let Some(all) = none_if_missing(all)? {
-                return Ok(all);
+                return Ok(WrittenBy::new(all));
             }
         }
-        Ok(Vec::new())
+        Ok(WrittenBy::new(Vec::new()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Temporary accounts for one session: a ServiceAccount with a role, and a token that expires.
 
-use super::{KubeClient, KubeError, ignore_missing, made_once};
+use super::{KubeClient, KubeError, Tenant, WrittenBy, ignore_missing, made_once};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Endpoints, Service, ServiceAccount};
@@ -134,13 +134,11 @@ impl KubeClient {
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
-    pub async fn services(&self) -> Result<Vec<Service>, KubeError> {
+    pub async fn services(&self) -> Result<WrittenBy<Tenant, Vec<Service>>, KubeError> {
         let api: Api<Service> = Api::all(self.client.clone());
         let all = ListParams::default();
-        Ok(self
-            .call("list the services", || api.list(&all))
-            .await?
-            .items)
+        let list = self.call("list the services", || api.list(&all)).await?;
+        Ok(WrittenBy::new(list.items))
     }
 
     /// Returns addresses and ports of the service's ready pods.

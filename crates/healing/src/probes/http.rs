@@ -30,7 +30,10 @@ impl HttpProber {
         check: &HealthCheck,
     ) -> CheckResult {
         let limit = Duration::try_from(check.timeout).unwrap_or_default();
-        let addresses = watched.node.iter().flat_map(node::addresses);
+        let addresses = watched
+            .node
+            .iter()
+            .flat_map(|one| node::addresses(one).take_for_own_node());
         let mut addresses = addresses.filter(|address| address.parse::<IpAddr>().is_ok());
         // A node writes its addresses itself, and would send the check and its token anywhere.
         let ip = known_address

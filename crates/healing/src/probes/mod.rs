@@ -13,7 +13,9 @@ use super::settings::{HealSettings, HealthCheck, ProbeKind};
 use super::state_store::MARK;
 use futures::future::{join, join_all};
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::kube::{KubeClient, Node, cordoned_by, ready, taints};
+use kopsrun_cluster::kube::{
+    KubeClient, Node, annotations, conditions, cordoned_by, labels, ready, taints,
+};
 use kopsrun_cluster::pki::{port_certificate, reissue::IssuedCertificate};
 use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost};
 use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
@@ -380,10 +382,10 @@ impl NodeProber {
 }
 
 fn left_to(node: &Node) -> Option<String> {
-    let annotations = node.metadata.annotations.iter().flatten();
-    let labels = node.metadata.labels.iter().flatten();
-    let ignored = annotations
-        .chain(labels)
+    let ignored = annotations(node)
+        .take_for_own_node()
+        .iter()
+        .chain(labels(node).take_for_own_node())
         .any(|(key, value)| key == IGNORE && value != "false");
     if ignored {
         return Some(format!("the node has the label or annotation {IGNORE}"));
@@ -403,7 +405,7 @@ fn of_condition(
     is: &[String],
     not: &[String],
 ) -> (CheckResult, Option<Timestamp>) {
-    let conditions = node.and_then(|node| node.status.as_ref()?.conditions.as_ref());
+    let conditions = node.map(|node| conditions(node).take_for_own_node());
     let condition = conditions.and_then(|all| all.iter().find(|c| c.type_ == kind));
     let Some(condition) = condition else {
         // A node problem detector that isn't installed says nothing. The kubelet's own conditions come with the node.
@@ -465,7 +467,10 @@ async fn certificate(
 
 /// All that the node is called by: labels of alerts and of series have one of these.
 fn names(watched: &WatchedNode) -> Vec<&str> {
-    let addresses = watched.node.iter().flat_map(node::addresses);
+    let addresses = watched
+        .node
+        .iter()
+        .flat_map(|one| node::addresses(one).take_for_own_node());
     let host = watched.host.as_deref();
     std::iter::once(watched.name.as_str())
         .chain(host)

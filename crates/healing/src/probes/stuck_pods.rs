@@ -39,7 +39,7 @@ impl PodStartProber {
         limit: SignedDuration,
     ) -> CheckResult {
         let is_stuck = async {
-            let pods = kube.pods_on(node, "").await?;
+            let pods = kube.pods_on(node, "").await?.take_to_confirm();
             Ok::<_, KubeError>(are_pods_stuck(&pods, limit) && !self.starts_pods(kube, node).await?)
         };
         match is_stuck.await {
@@ -63,7 +63,7 @@ impl PodStartProber {
         // A daemon that was killed may have left one.
         kube.forget(&pod).await?;
         kube.create_pod(&pod).await?;
-        let has_started = wait_for_sandbox(kube, node, &pod).await;
+        let has_started = wait_for_sandbox(kube, node, namespace).await;
         kube.forget(&pod).await?;
 
         let has_started = has_started?;
@@ -94,14 +94,19 @@ fn make_test_pod(namespace: &str, node: &str) -> Pod {
 }
 
 /// False: the kubelet says at the limit that the pod has no sandbox. A pod that a full node turns away shows no fault.
-async fn wait_for_sandbox(kube: &KubeClient, node: &str, wanted: &Pod) -> Result<bool, KubeError> {
+async fn wait_for_sandbox(
+    kube: &KubeClient,
+    node: &str,
+    namespace: &str,
+) -> Result<bool, KubeError> {
     let deadline = Instant::now() + START_LIMIT;
     loop {
         sleep(PAUSE).await;
-        let pods = kube.pods_on(node, LABEL).await?;
-        let own = pods
-            .iter()
-            .find(|pod| pod.metadata.namespace == wanted.metadata.namespace);
+        let pods = kube
+            .pods_on(node, LABEL)
+            .await?
+            .keep_namespaces(&[namespace]);
+        let own = pods.first();
         let is_waiting = own.is_some_and(lacks_sandbox);
         let is_seen_by_kubelet = own
             .and_then(|pod| pod.status.as_ref()?.start_time.as_ref())

@@ -14,7 +14,7 @@ use super::settings::{
 use super::state_store::{HealingStateStore, MARK};
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready};
+use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, system_info};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::NullSink;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
@@ -489,7 +489,7 @@ impl Remediator {
 
 /// A kubelet can't run without its runtime, and either of them is lost at the next boot if it is disabled.
 fn before_kubelet(node: Option<&Node>) -> String {
-    let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
+    let info = node.and_then(|node| system_info(node).take_for_own_node());
     let runtime = info.and_then(|info| info.container_runtime_version.split(':').next());
     let units = match runtime {
         Some("containerd") => "containerd",

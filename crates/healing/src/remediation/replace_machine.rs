@@ -141,7 +141,8 @@ impl Remediator {
         // Only now: before, nobody could have said that the machine is off. A new machine may have taken the old name, and its object.
         let now = retry_until_stored(|| kube.node(sick_node.name)).await;
         let is_old = now.is_some_and(|now| {
-            now.metadata.uid == uid && machine_id(&now) == order.machine.machine_id.as_deref()
+            now.metadata.uid == uid
+                && machine_id(&now).take_for_own_node() == order.machine.machine_id.as_deref()
         });
         let power = cloud.power(&order.machine);
         if is_old && matches!(power.await, Ok(PowerState::Missing | PowerState::Stopped)) {

@@ -117,7 +117,11 @@ pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Nod
     for (host, address) in workers.iter().zip(&found) {
         // A worker writes its Node's addresses itself, so one that another host or Node has too is not believed.
         let claims = found.iter().filter(|other| *other == address).count();
-        let has_it = |one: &&Node| node::addresses(one).any(|own| own.parse().ok() == *address);
+        let has_it = |one: &&Node| {
+            node::addresses(one)
+                .take_to_confirm()
+                .any(|own| own.parse().ok() == *address)
+        };
         if address.is_some() && claims == 1 && nodes.iter().filter(has_it).count() == 1 {
             site.record_address(
                 host,
@@ -274,7 +278,11 @@ async fn read_nodes(site: &ClusterSite, all: &mut [HostNetwork]) {
 }
 
 fn node_address(node: &Node) -> Option<IpAddr> {
-    node::internal_addresses(node).next()?.parse().ok()
+    node::internal_addresses(node)
+        .take_to_confirm()
+        .next()?
+        .parse()
+        .ok()
 }
 
 /// Returns the address of `own` in the cluster. A node gets certificates for it, so it is never one that another server has.

@@ -4,7 +4,7 @@ use crate::engine::StepFailure;
 use crate::facts::node;
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::kube::{KubeClient, Node, cordoned_by, taints};
+use kopsrun_cluster::kube::{KubeClient, Node, WrittenBy, annotations, cordoned_by, taints};
 use serde_json::Value;
 
 /// The lock of kured, which restarts machines: an annotation of its DaemonSet, for one machine or for several.
@@ -59,10 +59,25 @@ async fn find_tools_at_work(
         kube.objects("/apis/cluster.x-k8s.io/v1beta1/machines"),
     )?;
     let now = Timestamp::now();
-    let sets = sets.iter().flatten().flatten();
-    let mut found: Vec<String> = sets.flat_map(|set| restarts(set, now)).collect();
-    found.extend(plans.iter().flatten().filter_map(upgrades));
-    found.extend(machines.iter().flatten().filter_map(machine_deletion));
+    let sets = sets
+        .into_iter()
+        .filter_map(WrittenBy::take_to_hold_up)
+        .flatten();
+    let mut found: Vec<String> = sets.flat_map(|set| restarts(&set, now)).collect();
+    found.extend(
+        plans
+            .take_from_administrator()
+            .iter()
+            .flatten()
+            .filter_map(upgrades),
+    );
+    found.extend(
+        machines
+            .take_from_administrator()
+            .iter()
+            .flatten()
+            .filter_map(machine_deletion),
+    );
     Ok(found)
 }
 
@@ -139,8 +154,8 @@ fn machine_deletion(machine: &Value) -> Option<String> {
 /// Nodes that Cluster API replaces by itself, whatever is done to them: one sentence for all.
 fn managed_by_cluster_api(nodes: &[Node]) -> Option<String> {
     let of_it = |node: &&Node| {
-        let mut annotations = node.metadata.annotations.iter().flatten();
-        annotations.any(|(key, _)| key == MACHINE) || taints(node).iter().any(|t| t.key == OUTDATED)
+        annotations(node).take_to_hold_up().contains_key(MACHINE)
+            || taints(node).iter().any(|t| t.key == OUTDATED)
     };
     let names: Vec<&str> = nodes.iter().filter(of_it).map(node::name).collect();
     let (first, more) = names.split_first()?;

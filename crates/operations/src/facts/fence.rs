@@ -4,7 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::variables::FENCE;
 use crate::facts::node;
-use kopsrun_cluster::kube::{Node, machine_id, taints};
+use kopsrun_cluster::kube::{Node, labels, machine_id, provider_id, system_info, taints};
 use kopsrun_power::clouds::CloudMachine;
 use kopsrun_power::{CloudError, FenceDevice, PowerState, is_same_uuid};
 use serde_json::Value as Json;
@@ -68,11 +68,14 @@ pub fn is_out_of_service(node: &Node) -> bool {
 pub fn describe_machine(node: &Node) -> CloudMachine {
     CloudMachine {
         node: node::name(node).to_owned(),
-        provider_id: node.spec.as_ref().and_then(|spec| spec.provider_id.clone()),
-        machine_id: machine_id(node).map(str::to_owned),
-        addresses: node::addresses(node).map(str::to_owned).collect(),
+        provider_id: provider_id(node).take_to_confirm().map(str::to_owned),
+        machine_id: machine_id(node).take_to_confirm().map(str::to_owned),
+        addresses: node::addresses(node)
+            .take_to_confirm()
+            .map(str::to_owned)
+            .collect(),
         control_plane: node::is_plane(node),
-        labels: node.metadata.labels.clone().unwrap_or_default(),
+        labels: labels(node).take_to_confirm().clone(),
     }
 }
 
@@ -91,7 +94,7 @@ impl HostPower {
             StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}"))
                 .hint("fix it in the inventory; for examples: kopsrun node fence --help")
         })?;
-        let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
+        let info = node.and_then(|node| system_info(node).take_to_confirm());
         let without_node = || CloudMachine {
             node: host.to_owned(),
             ..CloudMachine::default()

@@ -31,9 +31,11 @@ pub(crate) struct LocalVolume {
 impl ClaimedVolumes {
     pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
         let mut all = Vec::new();
-        let keep = |volume| all.push(serde_json::from_value(volume));
-        kube.for_each_object("/api/v1/persistentvolumes", keep)
-            .await?;
+        let mut keep = |volume| all.push(serde_json::from_value(volume));
+        kube.for_each_object("/api/v1/persistentvolumes", |one| {
+            keep(one.take_from_administrator());
+        })
+        .await?;
         let all: Result<Vec<_>, _> = all.into_iter().collect();
         all.map(Self::new)
             .map_err(|error| StepFailure::new(format!("a PersistentVolume can't be read: {error}")))

@@ -78,7 +78,9 @@ impl WorkloadSet {
         ready_nodes: &BTreeSet<&str>,
     ) -> Result<Self, KubeError> {
         let mut set = Self::default();
-        let pods = kube.for_each_pod(namespace, |pod| set.count_pod(&pod, ready_nodes));
+        let pods = kube.for_each_pod(namespace, |pod| {
+            set.count_pod(&pod.take_to_hold_up(), ready_nodes);
+        });
         let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
         set.set_desired(desired);
         Ok(set)
@@ -187,7 +189,7 @@ async fn read_desired(
             ))
         };
         let (path, mut all) = (format!("/apis/apps/v1/{scope}{resource}"), Vec::new());
-        kube.for_each_object(&path, |owner| all.extend(read(owner)))
+        kube.for_each_object(&path, |owner| all.extend(read(owner.take_to_hold_up())))
             .await?;
         Ok::<_, KubeError>(all)
     });
@@ -221,8 +223,10 @@ pub(crate) async fn read_idle_templates(
                 .ok()
         };
         let (path, mut pods) = (format!("/apis/{group}/v1/{resource}"), Vec::<Pod>::new());
-        kube.for_each_object(&path, |owner| pods.extend(read(owner).filter(is_wanted)))
-            .await?;
+        kube.for_each_object(&path, |owner| {
+            pods.extend(read(owner.take_to_hold_up()).filter(is_wanted));
+        })
+        .await?;
         Ok::<_, StepFailure>(pods)
     });
     Ok(try_join_all(each).await?.concat())

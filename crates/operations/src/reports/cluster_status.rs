@@ -22,7 +22,7 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::{BackupSet, KnownCluster};
 use kopsrun_cluster::common_cause::{CommonCause, NAMED, merge_hints};
 use kopsrun_cluster::kube::{
-    KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
+    KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, labels, ready, taints,
 };
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
@@ -395,8 +395,12 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
             name: node::name(node).to_owned(),
             ready: ready(node).to_owned(),
             roles,
-            version: kubelet_version(node).to_owned(),
-            address: node::addresses(node).next().unwrap_or_default().to_owned(),
+            version: kubelet_version(node).take_to_show().to_owned(),
+            address: node::addresses(node)
+                .take_to_show()
+                .next()
+                .unwrap_or_default()
+                .to_owned(),
             cordoned: cordoned_by(node),
             taints: taints(node),
         }
@@ -413,9 +417,10 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
 
 /// What labels say: `node-role.kubernetes.io/control-plane`.
 fn roles(node: &Node) -> Vec<String> {
-    let labels = node.metadata.labels.iter().flatten();
-    labels
-        .filter_map(|(key, _)| key.strip_prefix("node-role.kubernetes.io/"))
+    labels(node)
+        .take_to_show()
+        .keys()
+        .filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"))
         .map(str::to_owned)
         .collect()
 }

@@ -86,8 +86,11 @@ fn list_claims<'a>(all: &'a [Node], members: &'a [EtcdMember]) -> Vec<MemberClai
         let name = node::name(worker);
         claims.extend(members.iter().find_map(|member| {
             let at = address(member).filter(|at| is_plain(at))?;
-            (member.name == name || node::addresses(worker).any(|own| own == at))
-                .then_some((name, at))
+            (member.name == name
+                || node::addresses(worker)
+                    .take_to_confirm()
+                    .any(|own| own == at))
+            .then_some((name, at))
         }));
     }
     claims
@@ -113,7 +116,9 @@ async fn confirm_claims<'a>(
             .await
             .ok()??;
         // A worker can also report another node's machine ID.
-        let nodes_there = all.iter().filter(|node| machine_id(node) == Some(&id));
+        let nodes_there = all
+            .iter()
+            .filter(|node| machine_id(node).take_to_confirm() == Some(&id));
         nodes_there.map(node::name).eq([name]).then_some((name, at))
     });
     join_all(asked).await.into_iter().flatten().collect()
@@ -140,7 +145,10 @@ fn assign_members(
                 && members.iter().any(|member| address(member) == Some(at))
         };
         let is_own = |at: &&str| is_plain(at) && !contested.contains(at) && !is_of_other_member(at);
-        let addresses: Vec<&str> = node::addresses(node).filter(is_own).collect();
+        let addresses: Vec<&str> = node::addresses(node)
+            .take_to_confirm()
+            .filter(is_own)
+            .collect();
         let before = left.len();
         left.retain(|member| {
             let at = address(member).unwrap_or_default();
@@ -174,7 +182,7 @@ fn contested_addresses(all: &[Node]) -> BTreeSet<&str> {
     let mut seen = BTreeSet::new();
     let reported = all
         .iter()
-        .flat_map(|node| BTreeSet::from_iter(node::addresses(node)));
+        .flat_map(|node| BTreeSet::from_iter(node::addresses(node).take_to_confirm()));
     reported
         .filter(|at| is_plain(at) && !seen.insert(*at))
         .collect()

@@ -145,9 +145,9 @@ impl NewMachineInspection {
     /// Why it can't become a node; each with what helps. `peer_swaps`: the other nodes live with swap.
     pub(crate) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
         let mut problems = Vec::new();
-        let twin = all
-            .iter()
-            .find(|other| machine_id(other) == Some(&self.id) && node::name(other) != node);
+        let twin = all.iter().find(|other| {
+            machine_id(other).take_to_hold_up() == Some(&self.id) && node::name(other) != node
+        });
         if let Some(twin) = twin {
             problems.push(format!(
                 "it has the same machine ID as {} (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot",

@@ -7,7 +7,7 @@ use crate::facts::node::field_writers::{FieldWriter, find_writer};
 use crate::facts::node::parse_labels;
 use crate::steps::maintenance_cordon;
 use crate::steps::taints::retaint;
-use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, taints};
+use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, labels, taints};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ pub(crate) fn is_plane_taint(taint: &NodeTaint) -> bool {
 
 impl NodeMarks {
     pub(crate) fn from_node(node: &Node) -> Self {
-        let labels = node.metadata.labels.iter().flatten();
+        let labels = labels(node).take_for_own_node().iter();
         let own = |(key, value): (&str, &str)| {
             OWN_LABELS.iter().any(|own| key.starts_with(own))
                 || maintenance_cordon::is_maintenance_label((key, value))

@@ -1,8 +1,10 @@
 //! A node out of service for a while: no traffic from outside, no new pods. What others have done to it stays theirs.
 
 use crate::engine::StepFailure;
-use kopsrun_cluster::kube::{KubeClient, Node, NodeCordon, cordoned_by};
-use kopsrun_journal::RecordedRun;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::node;
+use kopsrun_cluster::kube::{KubeClient, Node, NodeCordon, cordoned_by, labels};
+use kopsrun_journal::{RecordedRun, RunState};
 use std::collections::BTreeMap;
 
 /// Load balancers leave out nodes that have this label, whatever its value.
@@ -37,13 +39,28 @@ pub fn is_maintenance_label((key, value): (&str, &str)) -> bool {
 }
 
 fn balancer_label(node: &Node) -> Option<&str> {
-    let labels = node.metadata.labels.as_ref()?;
-    labels.get(BALANCERS).map(String::as_str)
+    labels(node)
+        .take_for_own_node()
+        .get(BALANCERS)
+        .map(String::as_str)
 }
 
-/// A run holds the node.
+/// A run holds the node. Its kubelet can fake that, so it decides only about this node: see [`has_half_done_node`].
 pub fn is_held(node: &Node) -> bool {
     balancer_label(node) == Some(OURS) || cordoned_by(node).as_ref().is_some_and(by_a_run)
+}
+
+/// Whether a run has left one of the nodes out of service, for callers that then skip a check of the whole cluster.
+///
+/// A worker's mark counts only if this controller has the record of that run, and the run has not ended.
+pub(crate) fn has_half_done_node(site: &ClusterSite, nodes: &[Node]) -> bool {
+    let has_open_run = |node: &Node| {
+        let run = holder(node).and_then(|id| kopsrun_journal::summary(&site.runs, &id));
+        run.is_some_and(|run| run.is_unfinished() || run.state == RunState::Running)
+    };
+    nodes
+        .iter()
+        .any(|one| is_held(one) && (node::is_plane(one) || has_open_run(one)))
 }
 
 /// The id of the run that keeps pods off the node.
@@ -107,6 +124,28 @@ pub async fn release(kube: &KubeClient, name: &str) -> Result<String, StepFailur
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_worker_cannot_pass_a_rollout_off_as_begun() {
+        let cluster = crate::test_cluster::TestCluster::new();
+        let is_begun = |role: &str, run: &str| {
+            let node = serde_json::json!({
+                "metadata": {
+                    "labels": { BALANCERS: OURS, format!("node-role.kubernetes.io/{role}"): "" },
+                    "annotations": { kopsrun_cluster::kube::CORDON: format!("ana@laptop, run {run}") },
+                },
+                "spec": { "unschedulable": true },
+            });
+            has_half_done_node(
+                &cluster.cx.site,
+                &[serde_json::from_value(node).expect("a node")],
+            )
+        };
+
+        assert!(!is_begun("worker", "made-up"));
+        assert!(is_begun("worker", cluster.cx.run.id()));
+        assert!(is_begun("control-plane", "of-another-controller"));
+    }
 
     /// k0sctl, after a failure: all workers take pods again, also those that a person keeps off.
     #[test]

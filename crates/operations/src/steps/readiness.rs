@@ -53,7 +53,7 @@ pub async fn unmet_condition(
     if !is_ready(&node) {
         return Ok(Some(format!("{name} is NotReady")));
     }
-    let version = kubelet_version(&node);
+    let version = kubelet_version(&node).take_for_own_node();
     if !wanted.version.is_empty() && version != wanted.version {
         return Ok(Some(format!(
             "{name} runs {version}, not {}",
@@ -68,7 +68,8 @@ pub async fn unmet_condition(
             )));
         }
     }
-    let pods = kube.pods_on(name, "").await?;
+    // Any tenant can give a DaemonSet that priority class, and would then hold up the work on every node.
+    let pods = kube.pods_on(name, "").await?.keep_system_pods();
     let waits = pods.iter().find(|pod| critical(pod) && !pod_is_ready(pod));
     Ok(waits.map(describe_unready_pod))
 }

@@ -15,15 +15,18 @@ pub struct DashboardTunnel {
 
 /// What the dashboard's services are called; since its version 7 a proxy stands before several of them.
 const NAMES: [&str; 2] = ["kubernetes-dashboard-kong-proxy", "kubernetes-dashboard"];
+/// Where its manifest, its chart and kubespray put it. A tenant's service of that name would get the browser and the token.
+const NAMESPACES: [&str; 2] = ["kubernetes-dashboard", "kube-system"];
 
 /// Find the dashboard and let somebody in who may do what `role`, a ClusterRole, allows.
 pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, StepFailure> {
     let kube = node::open(site).await?;
-    let services = kube.services().await?;
+    let services = kube.services().await?.keep_namespaces(&NAMESPACES);
     let (namespace, name) = find(&services).ok_or_else(|| {
         StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(format!(
-            "kopsrun looked for the services {}; for another service: kopsrun access tunnel HOST:PORT",
-            NAMES.join(", ")
+            "kopsrun looked for the services {} in the namespaces {}; for another service: kopsrun access tunnel HOST:PORT",
+            NAMES.join(", "),
+            NAMESPACES.join(", ")
         ))
     })?;
     let served = kube.endpoints(&namespace, &name).await?;

@@ -45,7 +45,7 @@ async fn read_node(
         }
     }
     if let Some(found) = &live.node {
-        live.pods = api.pods_on(node::name(found), "").await?;
+        live.pods = api.pods_on(node::name(found), "").await?.take_to_show();
     }
     Ok(live)
 }
@@ -113,16 +113,15 @@ fn fitting_operations(node: Option<&Node>, is_read: bool) -> &'static [&'static 
 /// Without annotations, which may hold secrets.
 fn describe_node(node: &Node, pods: &[Pod]) -> Value {
     let (requested, room) = (capacity::total_requests(pods), capacity::allocatable(node));
-    let status = node.status.as_ref();
     context! {
         ready => kube::ready(node),
         cordoned => Serde(kube::cordoned_by(node)),
         taints => Serde(kube::taints(node)),
-        labels => Serde(&node.metadata.labels),
+        labels => Serde(kube::labels(node).take_to_show()),
         created => Serde(&node.metadata.creation_timestamp),
-        address => node::addresses(node).next(),
-        system => Serde(status.and_then(|status| status.node_info.as_ref())),
-        conditions => Serde(status.and_then(|status| status.conditions.as_ref())),
+        address => node::addresses(node).take_to_show().next(),
+        system => Serde(kube::system_info(node).take_to_show()),
+        conditions => Serde(kube::conditions(node).take_to_show()),
         cpu => vec![requested.cpu / 1000.0, room.cpu / 1000.0],
         memory => vec![requested.memory, room.memory],
         pods => vec![requested.pods, room.pods],

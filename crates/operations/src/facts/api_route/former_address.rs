@@ -90,7 +90,10 @@ pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> B
     let Ok(nodes) = kube.nodes().await else {
         return BTreeSet::new();
     };
-    for address in nodes.iter().flat_map(node::addresses) {
+    for address in nodes
+        .iter()
+        .flat_map(|one| node::addresses(one).take_to_hold_up())
+    {
         dead.remove(address);
     }
     // Silence proves something only where other addresses are heard.

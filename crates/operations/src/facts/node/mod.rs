@@ -18,7 +18,7 @@ use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
+use kopsrun_cluster::kube::{self, KubeClient, KubeError, Kubelet, Node, WrittenBy, is_on};
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_journal::EventSink;
 use kopsrun_runner::facts::FactCache;
@@ -97,8 +97,10 @@ pub fn is_plane(node: &Node) -> bool {
 }
 
 pub(crate) fn has_plane_label(node: &Node) -> bool {
-    let mut labels = node.metadata.labels.iter().flatten();
-    labels.any(|(key, _)| is_plane_role(key))
+    kube::labels(node)
+        .take_from_administrator()
+        .keys()
+        .any(|key| is_plane_role(key))
 }
 
 pub(crate) fn is_plane_role(key: &str) -> bool {
@@ -124,8 +126,9 @@ pub fn check_inventory_groups(
 
 /// Where a node is, as clouds and operators label it; empty without a label.
 pub fn zone(node: &Node) -> String {
-    let labels = node.metadata.labels.as_ref();
-    let zone = labels.and_then(|labels| labels.get("topology.kubernetes.io/zone"));
+    let zone = kube::labels(node)
+        .take_for_own_node()
+        .get("topology.kubernetes.io/zone");
     zone.cloned().unwrap_or_default()
 }
 
@@ -163,7 +166,7 @@ pub fn list_candidates<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) ->
         |node: &Node| site.inventory.has_host(name(node)) && address_of(name(node)) != address;
     let claiming = nodes
         .iter()
-        .filter(|node| addresses(node).any(|one| one == address));
+        .filter(|node| addresses(node).take_to_confirm().any(|one| one == address));
     claiming.filter(|node| !is_other_host(node)).collect()
 }
 
@@ -236,7 +239,10 @@ pub(crate) fn require_absent(
         format!(
             "{} ({})",
             name(node),
-            internal_addresses(node).next().unwrap_or("no address")
+            internal_addresses(node)
+                .take_to_show()
+                .next()
+                .unwrap_or("no address")
         )
     });
     Err(StepFailure::new(format!(
@@ -349,21 +355,16 @@ pub fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
-    let status = node.status.iter();
-    status
-        .flat_map(|s| s.addresses.iter().flatten())
-        .map(|a| a.address.as_str())
+pub fn addresses(node: &Node) -> WrittenBy<Kubelet, impl Iterator<Item = &str>> {
+    kube::addresses(node).map(|all| all.iter().map(|one| one.address.as_str()))
 }
 
 /// Those by which the cluster reaches it.
-pub fn internal_addresses(node: &Node) -> impl Iterator<Item = &str> {
-    let all = node
-        .status
-        .iter()
-        .flat_map(|s| s.addresses.iter().flatten());
-    all.filter(|a| a.type_ == "InternalIP")
-        .map(|a| a.address.as_str())
+pub fn internal_addresses(node: &Node) -> WrittenBy<Kubelet, impl Iterator<Item = &str>> {
+    kube::addresses(node).map(|all| {
+        let internal = all.iter().filter(|one| one.type_ == "InternalIP");
+        internal.map(|one| one.address.as_str())
+    })
 }
 
 /// Facts of the machine that is gone would mislead the next play.

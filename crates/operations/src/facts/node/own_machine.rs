@@ -28,7 +28,7 @@ fn find_owner<'a>(
         return MachineOwner::Own;
     }
     let mut others = nodes.iter().filter(|node| name(node) != name(own));
-    match others.find(|node| machine_id(node) == Some(id) && has_address(node)) {
+    match others.find(|node| machine_id(node).take_to_hold_up() == Some(id) && has_address(node)) {
         Some(other) => MachineOwner::OtherNode(name(other)),
         None if is_on(own, id) => MachineOwner::Own,
         None if has_address(own) => MachineOwner::Successor,
@@ -55,12 +55,17 @@ pub(crate) async fn has_id_and_address(own: &Node, remote: &RemoteHost) -> bool 
 }
 
 fn has_any_address(node: &Node, addresses: &[String]) -> bool {
-    internal_addresses(node).any(|one| addresses.iter().any(|own| own == one))
+    internal_addresses(node)
+        .take_to_confirm()
+        .any(|one| addresses.iter().any(|own| own == one))
 }
 
 fn refuse_address(own: &Node, remote: &RemoteHost, whose: &str) -> StepFailure {
     let host = &remote.name;
-    let address = internal_addresses(own).next().unwrap_or("no address");
+    let address = internal_addresses(own)
+        .take_to_show()
+        .next()
+        .unwrap_or("no address");
     StepFailure::new(format!(
         "the inventory's address of {host} leads to {whose}"
     ))

@@ -161,12 +161,16 @@ pub(crate) fn is_of_other_family(address: &str, first: &str) -> bool {
 
 pub(crate) fn read_node_names(node: &Node) -> NodeNames {
     // Some cloud providers list the hostname or a public address first.
-    let mut addresses = node::internal_addresses(node).chain(node::addresses(node));
+    let mut addresses = node::internal_addresses(node)
+        .take_to_confirm()
+        .chain(node::addresses(node).take_to_confirm());
     // A kubelet can report any text, and comparisons of files leave out what they take for its address.
     let address = addresses
         .find(|one| one.parse::<IpAddr>().is_ok())
         .unwrap_or_default();
-    let second = node::addresses(node).find(|other| is_of_other_family(other, address));
+    let second = node::addresses(node)
+        .take_to_confirm()
+        .find(|other| is_of_other_family(other, address));
     NodeNames {
         name: node::name(node).to_owned(),
         address: address.to_owned(),

@@ -1,12 +1,15 @@
 //! Node selectors, as pods and volumes have them (<https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>).
 
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement};
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{Node, labels};
 
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 pub(crate) fn label_of<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    Some(node.metadata.labels.as_ref()?.get(key)?.as_str())
+    labels(node)
+        .take_for_own_node()
+        .get(key)
+        .map(String::as_str)
 }
 
 /// One of the terms has to match, with all its requirements. An empty term matches no node.

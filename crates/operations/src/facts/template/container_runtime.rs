@@ -1,6 +1,6 @@
 //! What a container runtime is made of, beside its units.
 
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{Node, system_info};
 use kopsrun_cluster::machine::ComponentKind;
 use std::path::Path;
 
@@ -79,11 +79,8 @@ impl ContainerRuntime {
 
     /// As its kubelet reports it, such as `containerd://1.7.24`.
     pub(crate) fn of_node(node: &Node) -> Option<Self> {
-        let version = &node
-            .status
-            .as_ref()?
-            .node_info
-            .as_ref()?
+        let version = &system_info(node)
+            .take_to_confirm()?
             .container_runtime_version;
         match version.split_once("://")?.0 {
             "containerd" => Some(Self::Containerd),

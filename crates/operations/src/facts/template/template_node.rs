@@ -229,7 +229,7 @@ impl TemplateNode {
                 .filter(|name| is_running(name))
                 .collect(),
             units: units.chain(timer).chain(balancer).collect(),
-            version: kubelet_version(node).to_owned(),
+            version: kubelet_version(node).take_to_confirm().to_owned(),
             is_plane: plane,
             has_same_role,
             withheld,

@@ -158,7 +158,11 @@ impl<'a> LiveCluster<'a> {
             .into_iter()
             .flatten();
         node::is_plane(found)
-            || servers.any(|server| node::addresses(found).any(|own| server["addresses"][0] == own))
+            || servers.any(|server| {
+                node::addresses(found)
+                    .take_for_own_node()
+                    .any(|own| server["addresses"][0] == own)
+            })
     }
 
     pub(super) fn member_of(&self, host: &str) -> Option<&ObservedMember> {
@@ -175,7 +179,10 @@ impl<'a> LiveCluster<'a> {
         let is_worker = spec.workers.iter().any(|worker| worker == host);
         let mut live = None;
         if let Some(found) = found {
-            let (name, version) = (node::name(found), kubelet_version(found));
+            let (name, version) = (
+                node::name(found),
+                kubelet_version(found).take_for_own_node(),
+            );
             let applied = self.applied.get(name).cloned().unwrap_or_default();
             live = Some(ComparedNode {
                 kubelet: ReleaseVersion::parse(version).ok_or_else(|| {
@@ -221,7 +228,8 @@ impl<'a> LiveCluster<'a> {
         // It would be joined under one name, and removed under the other.
         let id = read_machine_id(&remote).await?;
         let is_same = |other: &&Node| {
-            machine_id(other) == Some(&id) && !self.declared_nodes.contains(node::name(other))
+            machine_id(other).take_to_hold_up() == Some(&id)
+                && !self.declared_nodes.contains(node::name(other))
         };
         Ok(match self.nodes.iter().find(is_same) {
             Some(other) => MachineFinding::RunsNode(node::name(other).to_owned()),

@@ -54,7 +54,9 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
         let name = node::host(site, &live.nodes, own).unwrap_or_else(|| own.to_owned());
         let member = members.iter().position(|seen| {
             seen.member.name == own
-                || node::addresses(found).any(|one| Some(one) == peer_address(seen))
+                || node::addresses(found)
+                    .take_to_confirm()
+                    .any(|one| Some(one) == peer_address(seen))
         });
         let member = member.map(|index| members.remove(index));
         let address = member
@@ -63,9 +65,9 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
         surplus.push(SurplusHost {
             name,
             address: address
-                .or(node::internal_addresses(found).next())
+                .or(node::internal_addresses(found).take_to_confirm().next())
                 .map(str::to_owned),
-            machine_id: machine_id(found).map(str::to_owned),
+            machine_id: machine_id(found).take_to_confirm().map(str::to_owned),
             member_id: member.map(|seen| seen.member.id),
             is_plane: live.is_plane(found) || member.is_some() && is_stacked(site),
             is_down: member.map_or(is_unreachable(found), |seen| {
@@ -229,8 +231,11 @@ pub(super) async fn verify_machine(
     let nodes = kube.nodes().await?;
     let own = node::find(site, &nodes, name).map(node::name);
     let mut others = nodes.iter().filter(|other| Some(node::name(other)) != own);
-    let is_claimed =
-        others.any(|other| node::addresses(other).any(|one| Some(one) == address.as_deref()));
+    let is_claimed = others.any(|other| {
+        node::addresses(other)
+            .take_to_confirm()
+            .any(|one| Some(one) == address.as_deref())
+    });
     if is_taken || is_claimed || !is_same_machine(&remote, kube, host).await? {
         let why = format!("the machine at {at} is not that of {name}; nothing was changed on it");
         return Err(advise_listing(name, &why));

@@ -12,7 +12,7 @@ use crate::facts::node::{self, parse_labels};
 use crate::ops::configure::config_maps::{self, NAMESPACE};
 use crate::steps::labels_taints::{NodeMarks, is_temporary};
 use crate::steps::taints::retaint;
-use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, taints};
+use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, labels, taints};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -52,7 +52,7 @@ impl AppliedMarks {
 impl MarkChanges {
     pub(super) fn find(declared: &NodeMarks, applied: &AppliedMarks, node: &Node) -> Self {
         let mut changes = Self::default();
-        let labels = node.metadata.labels.clone().unwrap_or_default();
+        let labels = labels(node).take_for_own_node();
         for (key, value) in &declared.labels {
             if labels.get(key) != Some(value) {
                 changes.labels.push(format!("{key}={value}"));

@@ -53,7 +53,7 @@ impl EndpointContext {
     pub(super) async fn find_mentions(&self) -> Result<Vec<String>, StepFailure> {
         let mut found = Vec::new();
         for (kind, path) in WITH_SETTINGS {
-            let visit = |object: Json| {
+            let mut visit = |object: Json| {
                 let name = ["namespace", "name"]
                     .map(|key| to_text(&object["metadata"][key]))
                     .join("/");
@@ -75,7 +75,9 @@ impl EndpointContext {
                     found.push(format!("the {kind} {name}"));
                 }
             };
-            self.kube.for_each_object(path, visit).await?;
+            self.kube
+                .for_each_object(path, |one| visit(one.take_to_show()))
+                .await?;
         }
         Ok(found)
     }

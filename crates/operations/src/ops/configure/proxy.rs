@@ -11,7 +11,7 @@ use crate::facts::node;
 use crate::steps::probe_pod::PodProbe;
 use crate::wording::{count_of, describe_last_error};
 use http::Method;
-use kopsrun_cluster::kube::{ConfigMap, Pod, is_ready, node_of, pod_is_ready};
+use kopsrun_cluster::kube::{ConfigMap, KubeClient, Pod, is_ready, node_of, pod_is_ready};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -126,6 +126,14 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
     ))
 }
 
+/// A tenant can give his pods the same label.
+async fn list_proxy_pods(kube: &KubeClient, node: &str) -> Result<Vec<Pod>, StepFailure> {
+    Ok(kube
+        .pods_on(node, SELECTOR)
+        .await?
+        .keep_namespaces(&[NAMESPACE]))
+}
+
 /// Returns when the node's new pod has run for `watch` without a restart.
 async fn replace_pod(
     context: &ConfigureContext,
@@ -134,7 +142,7 @@ async fn replace_pod(
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     let kube = &context.kube;
-    let old = kube.pods_on(node, SELECTOR).await?;
+    let old = list_proxy_pods(kube, node).await?;
     for pod in &old {
         match kube
             .send(
@@ -157,7 +165,7 @@ async fn replace_pod(
             )));
         }
         wait.pause(PAUSE, "").await?;
-        let pods = kube.pods_on(node, SELECTOR).await?;
+        let pods = list_proxy_pods(kube, node).await?;
         let new = pods
             .iter()
             .find(|pod| old.iter().all(|one| one.metadata.uid != pod.metadata.uid));

@@ -13,6 +13,7 @@ use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTar
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::common_cause::shorten_list;
+use kopsrun_cluster::kube::system_info;
 use kopsrun_journal::{EventSink, RecordedRun};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
@@ -106,11 +107,10 @@ impl SystemChange {
                 return Err(StepFailure::new("its etcd member isn't healthy"));
             }
             // Until then, Ready is what the kubelet said before the reboot.
-            let seen = rollout
-                .kube
-                .node(&target.name)
-                .await?
-                .and_then(|node| node.status?.node_info);
+            let node = rollout.kube.node(&target.name).await?;
+            let seen = node
+                .as_ref()
+                .and_then(|node| system_info(node).take_for_own_node());
             if seen.is_none_or(|seen| seen.boot_id == boot_id) {
                 Ok(())
             } else {

@@ -132,7 +132,11 @@ pub(super) async fn list_in_namespace(
     namespace: &str,
 ) -> Result<Vec<Json>, KubeError> {
     let path = format!("{api}/namespaces/{}/{resource}", encode_segment(namespace));
-    Ok(kube.objects(&path).await?.unwrap_or_default())
+    Ok(kube
+        .objects(&path)
+        .await?
+        .take_to_hold_up()
+        .unwrap_or_default())
 }
 
 fn check_readable(found: &SelectedObjects, skip: &[String]) -> Result<(), StepFailure> {
@@ -230,7 +234,7 @@ fn describe_deletion(live: &Json) -> Option<String> {
 
 async fn read_allocations(kube: &KubeClient) -> Result<BTreeMap<String, String>, StepFailure> {
     let mut taken = BTreeMap::new();
-    let note = |service: Json| {
+    let mut note = |service: Json| {
         let name = ["namespace", "name"]
             .map(|field| to_text(&service["metadata"][field]))
             .join("/");
@@ -240,7 +244,8 @@ async fn read_allocations(kube: &KubeClient) -> Result<BTreeMap<String, String>,
                 .map(|(allocation, ..)| (allocation, name.clone())),
         );
     };
-    kube.for_each_object("/api/v1/services", note).await?;
+    kube.for_each_object("/api/v1/services", |one| note(one.take_to_hold_up()))
+        .await?;
     Ok(taken)
 }
 
@@ -313,7 +318,7 @@ async fn find_stale_tokens(
         if key.resource == "serviceaccounts" {
             let [namespace, name] =
                 [key.namespace.as_deref().unwrap_or_default(), &key.name].map(encode_segment);
-            let pods = kube.objects(&format!("/api/v1/namespaces/{namespace}/pods?fieldSelector=spec.serviceAccountName={name},status.phase=Running")).await?;
+            let pods = kube.objects(&format!("/api/v1/namespaces/{namespace}/pods?fieldSelector=spec.serviceAccountName={name},status.phase=Running")).await?.take_to_hold_up();
             let pods = list_some(
                 pods.iter()
                     .flatten()

@@ -168,7 +168,7 @@ impl RotateContext {
                     .is_ok_and(|made: Timestamp| made >= state.record.began)
         };
         for (kind, path) in WITH_CREDENTIALS {
-            let visit = |object: Json| {
+            let mut visit = |object: Json| {
                 let decode = |value: &str| {
                     Secret::new(STANDARD.decode(value).unwrap_or_else(|_| value.into()))
                 };
@@ -185,9 +185,10 @@ impl RotateContext {
                     recent.push(format!("the token Secret {}", name_object(&object)));
                 }
             };
-            kube.for_each_object(path, visit).await?;
+            kube.for_each_object(path, |one| visit(one.take_to_show()))
+                .await?;
         }
-        let visit = |request: Json| {
+        let mut visit = |request: Json| {
             if is_recent(&request) && !request["status"]["certificate"].is_null() {
                 recent.push(format!(
                     "the certificate {} for {}",
@@ -196,7 +197,8 @@ impl RotateContext {
                 ));
             }
         };
-        kube.for_each_object(SIGNING_REQUESTS, visit).await?;
+        kube.for_each_object(SIGNING_REQUESTS, |one| visit(one.take_to_show()))
+            .await?;
         notes.extend(
             recent
                 .iter()

@@ -3,11 +3,11 @@
 use super::RotationGoal;
 use super::change_hosts::plan_phase;
 use super::context::RotateContext;
-use super::phase::TrustPhase;
+use super::phase::{KeySuccession, TrustPhase};
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepFailure};
-use crate::facts::certs::credential_file::parse_sections;
+use crate::facts::certs::credential_file::{PemSection, parse_sections};
 use crate::facts::certs::rotation::{DIRECTORY, KeyPurpose};
 use crate::facts::etcd::status;
 use crate::facts::node;
@@ -16,7 +16,9 @@ use crate::steps::{publish_trust, supervise};
 use crate::tools::backup::safety_set;
 use crate::wording::list_some;
 use kopsrun_cluster::ObservedMember;
-use serde_json::Value as Json;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_journal::EventSink;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,37 +42,76 @@ async fn publish_authorities((rotation, phase): &AfterPhase) -> Result<String, S
     };
     let kube = node::open(&rotation.cx.site).await?;
     let look = async || {
-        let mut late = Vec::new();
-        let visit = |map: Json| {
-            let sections = parse_sections(to_text(&map["data"]["ca.crt"]).as_bytes());
-            let mut bundles = sections
-                .iter()
-                .filter(|bundle| bundle.trusts(change.retiring()));
-            if bundles.any(|bundle| {
-                *phase == TrustPhase::Drop
-                    || !bundle.blocks.contains(change.successor()) && !change.is_back
-            }) {
-                late.push(to_text(&map["metadata"]["namespace"]));
-            }
-        };
-        kube.for_each_object(ROOT_MAPS, visit).await?;
-        Ok(late
-            .is_empty()
-            .then_some(())
-            .ok_or_else(|| list_some(&late)))
+        let late = list_late_namespaces(&kube, change, *phase).await?;
+        let awaited: Vec<&String> = late
+            .iter()
+            .filter(|(_, is_awaited)| **is_awaited)
+            .map(|(namespace, _)| namespace)
+            .collect();
+        if awaited.is_empty() {
+            return Ok(Ok(()));
+        }
+        Ok(Err(list_some(awaited)))
     };
-    let late = |namespaces| {
-        StepFailure::new(format!(
-            "the controller manager has not updated kube-root-ca.crt in {namespaces}"
-        ))
-        .hint("check its log: an admission webhook may reject the change")
-    };
-    rotation
+    let waited = rotation
         .cx
         .wait()
-        .until("kube-root-ca.crt in all namespaces", TIMES, look, late)
-        .await?;
+        .until(
+            "kube-root-ca.crt in all namespaces",
+            TIMES,
+            look,
+            StepFailure::new,
+        )
+        .await;
+    if rotation.cx.wait().is_cancelled() {
+        waited?;
+    }
+
+    let late = list_late_namespaces(&kube, change, *phase).await?;
+    if late.is_empty() {
+        return Ok(String::new());
+    }
+    let message = format!(
+        "the controller manager has not updated kube-root-ca.crt in {}",
+        list_some(late.keys())
+    );
+    let advice = "delete that ConfigMap, and the controller manager writes it again";
+    // A tenant can keep his own copy old for ever. That must not keep leaked keys alive, where his pods work without the new CA.
+    let is_needed = *phase != TrustPhase::Drop && change.key.cross.is_none();
+    if is_needed || late.contains_key("kube-system") {
+        return Err(StepFailure::new(message)
+            .hint("check its log: an admission webhook may reject the change")
+            .hint(advice));
+    }
+    rotation.cx.warn(None, format!("{message}: {advice}"));
     Ok(String::new())
+}
+
+/// The namespaces whose copy of the CAs is out of date, each with whether the controller manager can still update it.
+async fn list_late_namespaces(
+    kube: &KubeClient,
+    change: &KeySuccession<'_>,
+    phase: TrustPhase,
+) -> Result<BTreeMap<String, bool>, StepFailure> {
+    let is_outdated = |bundle: &PemSection| {
+        let lacks_successor = !bundle.blocks.contains(change.successor()) && !change.is_back;
+        bundle.trusts(change.retiring()) && (phase == TrustPhase::Drop || lacks_successor)
+    };
+    let mut late = BTreeMap::new();
+    kube.for_each_object(ROOT_MAPS, |map| {
+        let map = map.take_to_hold_up();
+        if parse_sections(to_text(&map["data"]["ca.crt"]).as_bytes())
+            .iter()
+            .any(is_outdated)
+        {
+            late.insert(
+                to_text(&map["metadata"]["namespace"]),
+                map["immutable"] != true,
+            );
+        }
+    })
+    .await?;
+    Ok(late)
 }
 
 async fn prove_ports((rotation, phase): &AfterPhase) -> Result<String, StepFailure> {

@@ -22,7 +22,8 @@ async fn list_older_pods(
     let mut pods = rollout
         .kube
         .pods_on(&target.name, &rollout.options.drain.selector)
-        .await?;
+        .await?
+        .take_for_own_object();
     pods.retain(|pod| is_older_pod(pod, change));
     Ok(pods)
 }

@@ -181,7 +181,8 @@ impl RotateContext {
             let kube = kube.get_or_try_init(|| node::open(&self.cx.site)).await?;
             let pods = kube
                 .pods_on(self.nodes.get(host).unwrap_or(host), "")
-                .await?;
+                .await?
+                .take_to_hold_up();
             let files: Vec<String> = pods
                 .iter()
                 .flat_map(list_token_files)

@@ -101,7 +101,7 @@ fn observe_node(
     options: &UpgradeOptions,
 ) -> Result<ObservedNode, StepFailure> {
     let name = node::name(node).to_owned();
-    let reported = kubelet_version(node);
+    let reported = kubelet_version(node).take_to_hold_up();
     let kubelet = ReleaseVersion::parse(reported).ok_or_else(|| {
         StepFailure::new(format!(
             "{name}: '{reported}' is not a valid kubelet version"

@@ -25,7 +25,7 @@ pub(super) fn step(rollout: &Arc<RollingContext>, version: &str, hosts: Vec<Stri
 async fn run((rollout, version, hosts): &FollowStep) -> Result<String, StepFailure> {
     // A node that an earlier run has left half-way comes after this step.
     let nodes = rollout.kube.nodes().await?;
-    let is_begun = nodes.iter().any(maintenance_cordon::is_held);
+    let is_begun = maintenance_cordon::has_half_done_node(&rollout.cx.site, &nodes);
     rollout.can_go_on(&[], &[], is_begun).await?;
     let software = SoftwareTarget {
         packages: None,

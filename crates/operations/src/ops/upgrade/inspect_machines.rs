@@ -13,7 +13,7 @@ use crate::facts::{node, settings};
 use crate::steps::machine_rules::{self, KubeletMachine, READ_CGROUPS};
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::kube::{KubeClient, Node, system_info};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
@@ -54,7 +54,7 @@ pub(super) async fn check(
     let read = targets.values().map(|target| async move {
         let host = target.node.host.as_str();
         let info = node::find(site, nodes, host)
-            .and_then(|node| node.status.as_ref()?.node_info.clone())
+            .and_then(|node| system_info(node).take_for_own_node().cloned())
             .unwrap_or_default();
         let remote = site.host(host).await?;
         let machine = read_machine(&remote).await?;
@@ -153,7 +153,7 @@ pub(super) async fn needs_cross_certificate(
     }
     let (change, mut older) = (rotation::read_root_change(kube).await?, 0);
     kube.for_each_pod(None, |pod| {
-        older += usize::from(rotation::is_older_pod(&pod, change));
+        older += usize::from(rotation::is_older_pod(&pod.take_to_hold_up(), change));
     })
     .await?;
     if older > 0 && target.provisioner != NodeProvisioner::Kubeadm {

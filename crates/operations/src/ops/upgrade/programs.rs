@@ -9,7 +9,7 @@ use crate::steps::kubespray::KubesprayCheckout;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{Node, system_info};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -47,7 +47,7 @@ pub(super) fn check(
         }
         let dir = directory(site, host, version, is_goal)?;
         let info =
-            node::find(site, nodes, host).and_then(|node| node.status.as_ref()?.node_info.as_ref());
+            node::find(site, nodes, host).and_then(|node| system_info(node).take_for_own_node());
         let own = info.map_or("unknown", |info| &info.architecture);
         if let Some(made_for) = architecture(&dir.join("kubelet")).filter(|other| *other != own) {
             return Err(StepFailure::new(format!(

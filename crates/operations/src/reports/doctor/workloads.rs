@@ -178,7 +178,12 @@ async fn check_webhooks(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFai
     let mut findings = Vec::new();
     for kind in ["mutating", "validating"] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-        for object in kube.objects(&path).await?.unwrap_or_default() {
+        for object in kube
+            .objects(&path)
+            .await?
+            .take_to_show()
+            .unwrap_or_default()
+        {
             let strict =
                 list_items(&object["webhooks"]).filter(|one| one["failurePolicy"] != "Ignore");
             let services = strict.filter_map(|one| {
@@ -218,7 +223,8 @@ async fn check_webhooks(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFai
 async fn check_api_services(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFailure> {
     let services = kube
         .objects("/apis/apiregistration.k8s.io/v1/apiservices")
-        .await?;
+        .await?
+        .take_to_show();
     let describe = |service: &Json| {
         let name = service["metadata"]["name"].as_str()?;
         let condition = list_items(&service["status"]["conditions"])
@@ -254,7 +260,7 @@ async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<b
         "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name={name}"
     );
     // Kubernetes 1.20 doesn't have this version.
-    let Some(slices) = kube.objects(&path).await? else {
+    let Some(slices) = kube.objects(&path).await?.take_to_show() else {
         return Ok(true);
     };
     let mut endpoints = slices
@@ -279,7 +285,8 @@ async fn check_volumes(
     );
     let attachments = kube
         .objects("/apis/storage.k8s.io/v1/volumeattachments")
-        .await?;
+        .await?
+        .take_to_show();
     // One that is older than its node was made for an earlier machine.
     let is_stale = |attachment: &&Json| {
         let made = attachment["metadata"]["creationTimestamp"]

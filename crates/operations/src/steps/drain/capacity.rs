@@ -38,9 +38,8 @@ pub fn total_requests(pods: &[Pod]) -> ResourceAmount {
 }
 
 pub fn allocatable(node: &Node) -> ResourceAmount {
-    let status = node.status.as_ref();
-    status
-        .and_then(|s| s.allocatable.as_ref())
+    kopsrun_cluster::kube::allocatable(node)
+        .take_for_own_node()
         .map_or_else(ResourceAmount::default, amount)
 }
 

@@ -13,13 +13,13 @@ use crate::facts::workloads::{has_finished, is_terminating, pod_label};
 use crate::wording::list_some;
 pub(crate) use check_scheduling::{check_admission, prove_scheduler};
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
+use kopsrun_cluster::kube::{
+    DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, PodListVersion, WrittenBy,
+    controller, is_ready, is_unreachable,
+};
 
 use crate::engine::{StepFailure, WaitControl};
 use kopsrun_cluster::common_cause::shorten_list;
-use kopsrun_cluster::kube::{
-    DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, PodListVersion, controller,
-    is_ready, is_unreachable,
-};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -123,6 +123,7 @@ impl DrainSettings {
             unmanaged: self.unmanaged,
         };
         let (pods, version) = kube.pods_with_version(node, &self.selector).await?;
+        let pods = pods.take_for_own_object();
         let mut survey = PodSurvey {
             version,
             ..PodSurvey::default()
@@ -288,7 +289,11 @@ pub async fn drain(
             return Ok(());
         }
         if wait.duration() > limit {
-            let budgets = kube.budgets().await.unwrap_or_default();
+            let budgets = kube
+                .budgets()
+                .await
+                .map(WrittenBy::take_to_show)
+                .unwrap_or_default();
             let left: Vec<_> = left
                 .into_iter()
                 .map(|pod| {

@@ -79,14 +79,16 @@ impl HostFence {
     async fn read_renewals(&self) -> Result<LeaseRenewals, StepFailure> {
         let mut all = LeaseRenewals::new();
         if let Some(node) = &self.node {
-            let note = |lease: serde_json::Value| {
+            let mut note = |lease: serde_json::Value| {
                 all.extend(
                     to_text(&lease["spec"]["renewTime"])
                         .parse()
                         .map(|at| (to_text(&lease["metadata"]["name"]), at)),
                 );
             };
-            node.kube.for_each_object(LEASES, note).await?;
+            node.kube
+                .for_each_object(LEASES, |one| note(one.take_to_hold_up()))
+                .await?;
         }
         Ok(all)
     }

@@ -65,7 +65,7 @@ fn tolerates_taint(pod: &Pod) -> bool {
 }
 
 async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepFailure> {
-    let pods = kube.pods_on(name, "").await?;
+    let pods = kube.pods_on(name, "").await?.take_for_own_object();
     set_out_of_service(kube, name, true).await?;
     let movable = pods.iter().filter(|pod| {
         controller(pod).is_none_or(|(kind, _)| kind != "Node" && kind != "DaemonSet")
@@ -100,7 +100,7 @@ async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepF
         );
     }
     // They are not waited for: whoever may create a pod could hold up the fencing.
-    let mut held = kube.pods_on(name, "").await?;
+    let mut held = kube.pods_on(name, "").await?.take_for_own_object();
     held.retain(|pod| {
         leaving
             .iter()

@@ -53,7 +53,9 @@ impl JoinContext {
         all: &[Node],
     ) -> Option<Vec<ClosedPort>> {
         let node = node::find(&self.cx.site, all, plane).filter(|node| is_ready(node))?;
-        let address = node::internal_addresses(node).next()?;
+        let address = node::internal_addresses(node)
+            .take_from_administrator()
+            .next()?;
         let remote = tokio::time::timeout(CONNECT, self.cx.site.host(plane))
             .await
             .ok()?

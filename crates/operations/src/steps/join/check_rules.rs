@@ -8,7 +8,7 @@ use crate::steps::create::prepare::MachinePreparation;
 use crate::steps::machine_rules;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{Node, system_info};
 use std::collections::BTreeMap;
 
 impl JoinContext {
@@ -28,10 +28,7 @@ impl JoinContext {
         let Some(version) = ReleaseVersion::parse(&self.version) else {
             return Ok(Vec::new());
         };
-        let info = template
-            .status
-            .as_ref()
-            .and_then(|status| status.node_info.as_ref());
+        let info = system_info(template).take_to_hold_up();
         let copied = info.and_then(|info| {
             ReleaseVersion::parse(
                 info.container_runtime_version

@@ -81,7 +81,9 @@ pub(super) async fn read_machine(
     let is_this_machine = |other: &&Node| {
         is_on(other, &look.id)
             && node::name(other) != new_node.who.name
-            && node::internal_addresses(other).any(|one| one == new_node.who.address)
+            && node::internal_addresses(other)
+                .take_to_hold_up()
+                .any(|one| one == new_node.who.address)
     };
     if let Some(other) = all.iter().find(is_this_machine) {
         return Err(StepFailure::new(format!(

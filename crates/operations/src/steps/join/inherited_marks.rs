@@ -7,7 +7,7 @@ use crate::facts::node::field_writers::{FieldWriter, describes_machine, find_wri
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::maintenance_cordon::by_a_run;
 use crate::wording::list_some;
-use kopsrun_cluster::kube::{Node, cordoned_by};
+use kopsrun_cluster::kube::{Node, annotations, cordoned_by};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ impl InheritedMarks {
                 .retain(|taint| taint.to_string().replace("=:", ":") != isolation);
         }
 
-        let mut annotations = node.metadata.annotations.clone().unwrap_or_default();
+        let mut annotations = annotations(node).take_for_own_node().clone();
         annotations.retain(|key, _| !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix)));
         let is_merged =
             |key: &&String| find_writer(node, "annotations", key) == FieldWriter::Merged;
@@ -68,6 +68,7 @@ impl InheritedMarks {
         annotations.retain(|key, value| {
             find_writer(node, "annotations", key) == FieldWriter::Person
                 && !node::internal_addresses(node)
+                    .take_for_own_node()
                     .any(|address| value.split('/').next() == Some(address))
         });
         let cordon = cordoned_by(node).filter(|cordon| !by_a_run(cordon));

@@ -19,7 +19,7 @@ use crate::steps::provisioner::NodeProvisioner;
 use crate::tools::bundle::supply::BundleSupply;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
+use kopsrun_cluster::kube::{KubeClient, Node, annotations, is_on, is_ready};
 use serde_json::Value as Json;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -191,7 +191,7 @@ impl JoinContext {
 /// The socket of the container runtime, as kubeadm noted it on the template's Node. Its kubelet can write that note. So the socket has
 /// to be a usual one, or stand in the template's settings, which are compared with another node's.
 pub(super) fn socket(node: &Node, template: &TemplateNode) -> Option<String> {
-    let socket = node.metadata.annotations.as_ref()?.get(SOCKET)?;
+    let socket = annotations(node).take_to_confirm().get(SOCKET)?;
     let is_usual = container_runtime::is_usual_socket(socket);
     let is_configured = template.files.values().any(|file| {
         let text = String::from_utf8_lossy(file.bytes.expose());

@@ -144,7 +144,7 @@ pub(crate) async fn observe(
         provisioner: &provisioner,
         machines,
     })?;
-    let version = kubelet_version(&peer_node).to_owned();
+    let version = kubelet_version(&peer_node).take_to_confirm().to_owned();
     let inspected: Vec<String> = new_nodes.iter().map(|new| new.host.clone()).collect();
     let wanted = BundleVersion::Preferred(&version);
     let bundles = BundleSupply::find(cx, &inspected, wanted).await?;

@@ -7,6 +7,7 @@ use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::steps::probe_pod;
 use crate::tools::bundle::image_name::ImageName;
 use crate::tools::bundle::peer_images::PeerImages;
+use kopsrun_cluster::kube::system_info;
 use kopsrun_journal::EventSink;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -107,10 +108,7 @@ impl JoinContext {
     ) -> Result<(), StepFailure> {
         let nodes = self.kube.nodes().await?;
         let template = node::require_node(&self.cx.site, &nodes, &self.peer.remote.name)?;
-        let info = template
-            .status
-            .as_ref()
-            .and_then(|status| status.node_info.as_ref());
+        let info = system_info(template).take_to_confirm();
         let peers = PeerImages {
             cx: &self.cx,
             nodes: &nodes,
@@ -125,7 +123,7 @@ impl JoinContext {
     /// Of the template's static pods and `DaemonSet` pods, and of the cluster's DNS.
     async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
         let has_same_role = self.peer.has_same_role;
-        let mut pods = self.kube.pods_on(template, "").await?;
+        let mut pods = self.kube.pods_on(template, "").await?.take_for_own_object();
         pods.retain(|pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             owners.any(|owner| owner.kind == "DaemonSet" || owner.kind == "Node" && has_same_role)

@@ -84,7 +84,7 @@ pub(crate) async fn state_before_replacement(
         inherited,
         addresses: now
             .into_iter()
-            .flat_map(node::internal_addresses)
+            .flat_map(|one| node::internal_addresses(one).take_to_confirm())
             .map(str::to_owned)
             .collect(),
         since: Timestamp::now(),

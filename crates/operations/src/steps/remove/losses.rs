@@ -98,7 +98,7 @@ impl NodeLosses {
         let machine = machine.filter(|_| !comes_back(options));
         let mut with_data = Vec::new();
         if !evicted.is_empty() || machine.is_some() {
-            let visit = |pod: Pod| {
+            let mut visit = |pod: Pod| {
                 if !evicted.is_empty() {
                     placement.add_pod(&pod);
                 }
@@ -107,7 +107,8 @@ impl NodeLosses {
                     with_data.push(pod);
                 }
             };
-            kube.for_each_pod(None, visit).await?;
+            kube.for_each_pod(None, |one| visit(one.take_to_hold_up()))
+                .await?;
         }
         let mut found = Self::find(
             options,

@@ -332,13 +332,13 @@ async fn collect_facts(
     let evicted = Vec::from_iter(survey.evict.iter().chain(unasked).cloned());
     let (mut volumes, mut budgets) = (ClaimedVolumes::default(), Vec::new());
     if !evicted.is_empty() {
-        budgets = kube.budgets().await?;
+        budgets = kube.budgets().await?.take_to_hold_up();
     }
     if !evicted.is_empty() || options.goal == RemoveGoal::Remove {
         volumes = ClaimedVolumes::read(kube).await?;
     }
     let own_pods = match options.goal {
-        RemoveGoal::Remove => kube.pods_on(node, "").await?,
+        RemoveGoal::Remove => kube.pods_on(node, "").await?.take_to_hold_up(),
         RemoveGoal::Drain => Vec::new(),
     };
     let leaving = (node, remote.as_ref().filter(|_| !other_machine));
@@ -413,7 +413,11 @@ async fn find_former_address(
     old: &Node,
     new: Option<&RemoteHost>,
 ) -> Option<String> {
-    let addresses = Vec::from_iter(node::internal_addresses(old).map(str::to_owned));
+    let addresses = Vec::from_iter(
+        node::internal_addresses(old)
+            .take_to_hold_up()
+            .map(str::to_owned),
+    );
     let has_moved = match new {
         Some(machine) => former_address::lacks_all(machine, &addresses).await,
         None => !former_address::keep_if_unlisted(site, addresses.clone()).is_empty(),
@@ -481,10 +485,13 @@ async fn is_no_other(
     }
     let id = read_machine_id(machine).await?;
     let mut unlisted = node::list_unlisted(site, nodes).into_iter();
-    let Some(node) = unlisted.find(|node| machine_id(node) == Some(&id)) else {
+    let Some(node) = unlisted.find(|node| machine_id(node).take_to_hold_up() == Some(&id)) else {
         return Ok(());
     };
-    let (name, address) = (node::name(node), node::addresses(node).next());
+    let (name, address) = (
+        node::name(node),
+        node::addresses(node).take_to_hold_up().next(),
+    );
     Err(StepFailure::new(format!(
         "the machine of {} runs the node {name}, but the inventory doesn't link the two",
         machine.name

@@ -222,9 +222,13 @@ impl RollingContext {
 
     /// A kubelet that is full or under pressure rejects the test pod. The drain will cure that.
     async fn has_room(&self, node: &Node) -> Result<bool, StepFailure> {
-        let allocatable = node.status.as_ref().and_then(|s| s.allocatable.as_ref());
+        let allocatable = kopsrun_cluster::kube::allocatable(node).take_for_own_node();
         let most = allocatable.and_then(|all| all.get("pods")?.0.parse::<usize>().ok());
-        let pods = self.kube.pods_on(node::name(node), "").await?;
+        let pods = self
+            .kube
+            .pods_on(node::name(node), "")
+            .await?
+            .take_to_confirm();
         Ok(most.is_none_or(|most| pods.len() < most)
             && !taints(node)
                 .iter()

@@ -32,6 +32,7 @@ pub(crate) async fn survey_pods(
     settings: &drain::DrainSettings,
 ) -> Result<Vec<String>, StepFailure> {
     let (nodes, budgets) = tokio::try_join!(kube.nodes(), kube.budgets())?;
+    let budgets = budgets.take_to_show();
     let volumes = ClaimedVolumes::read(kube).await?;
     let mut placement = PodPlacement::new(&nodes, &volumes);
     let (mut whole, mut sampled) = (PodSurvey::default(), BTreeSet::new());
@@ -42,7 +43,7 @@ pub(crate) async fn survey_pods(
         for (target, survey) in some.iter().zip(surveys) {
             // The first pod that has to move.
             if sampled.is_empty() && !survey.evict.is_empty() {
-                kube.for_each_pod(None, |pod| placement.add_pod(&pod))
+                kube.for_each_pod(None, |pod| placement.add_pod(&pod.take_to_show()))
                     .await?;
             }
             stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));
@@ -55,7 +56,7 @@ pub(crate) async fn survey_pods(
     cx.progress(String::new());
     drain::refuse_losses(&losses)?;
     // A node that an earlier run has left out of service comes first, and may be what repairs the cluster.
-    if !nodes.iter().any(crate::steps::maintenance_cordon::is_held) {
+    if !crate::steps::maintenance_cordon::has_half_done_node(&cx.site, &nodes) {
         drain::check_admission(kube, (&whole.evict, settings), cx.wait()).await?;
     }
     let mut notes: Vec<String> = whole.blocking_budgets(&budgets).collect();

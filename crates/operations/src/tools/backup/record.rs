@@ -180,11 +180,13 @@ pub(crate) async fn read_images(
         Some((container["image"].as_str()?.to_owned(), digest.to_owned()))
     };
     let mut images = BTreeMap::new();
-    let add = |pod: Json| {
+    let mut add = |pod: Json| {
         images.extend(settings::items(&pod["status"]["containerStatuses"]).filter_map(digest));
     };
-    kube.for_each_object("/api/v1/namespaces/kube-system/pods", add)
-        .await?;
+    kube.for_each_object("/api/v1/namespaces/kube-system/pods", |one| {
+        add(one.take_from_administrator());
+    })
+    .await?;
     Ok(images)
 }
 

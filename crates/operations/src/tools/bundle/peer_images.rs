@@ -8,7 +8,7 @@ use crate::facts::{copy_binary, node};
 use futures::future::join_all;
 use kopsrun_backup::progress::ProgressMeter;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{Node, is_ready};
+use kopsrun_cluster::kube::{Node, is_ready, system_info};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::Deserialize;
@@ -129,7 +129,7 @@ impl PeerImages<'_> {
     async fn read_peers(&self, new_host: &str) -> Vec<ImagePeer> {
         let is_usable = |host: &String| {
             let node = node::find(&self.cx.site, self.nodes, host).filter(|node| is_ready(node));
-            let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
+            let info = node.and_then(|node| system_info(node).take_for_own_node());
             host != new_host && info.is_some_and(|info| info.architecture == self.architecture)
         };
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);

@@ -73,7 +73,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         })
         .await?;
     let mut stale = Vec::new();
-    let keep_stale = |pod: kube::Pod| {
+    let mut keep_stale = |pod: kube::Pod| {
         let Some(node) = kube::node_of(&pod) else {
             return;
         };
@@ -86,12 +86,18 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             stale.push(pod);
         }
     };
-    kube.for_each_pod(None, keep_stale).await?;
+    kube.for_each_pod(None, |one| keep_stale(one.take_for_own_object()))
+        .await?;
     for pod in &stale {
         kube.forget(pod).await?;
     }
     let attachments = "/apis/storage.k8s.io/v1/volumeattachments";
-    for attachment in kube.objects(attachments).await?.unwrap_or_default() {
+    for attachment in kube
+        .objects(attachments)
+        .await?
+        .take_from_administrator()
+        .unwrap_or_default()
+    {
         rebuild_context
             .delete_object(&format!(
                 "{attachments}/{}",
@@ -148,13 +154,12 @@ async fn reset_nodes(
                 .update_object(kube, &format!("{path}/status"), &reset_status)
                 .await?;
         }
-        let spec = node.spec.clone().unwrap_or_default();
-        if let Some(id) = spec.provider_id {
+        if let Some(id) = kube::provider_id(&node).take_to_show() {
             rebuild_context.cx.warn(None, format!(
                 "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
             ));
         }
-        if spec.unschedulable == Some(true) {
+        if kube::cordoned_by(&node).is_some() {
             rebuild_context.cx.warn(
                 None,
                 format!(

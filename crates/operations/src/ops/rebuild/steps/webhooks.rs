@@ -30,7 +30,12 @@ async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, S
     let mut all = Vec::new();
     for kind in ["mutating", "validating"] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-        for object in kube.objects(&path).await?.unwrap_or_default() {
+        for object in kube
+            .objects(&path)
+            .await?
+            .take_from_administrator()
+            .unwrap_or_default()
+        {
             all.push((
                 format!("{path}/{}", text(&object["metadata"]["name"])),
                 object,
@@ -65,9 +70,11 @@ async fn check_enforced(rebuild_context: &RebuildContext) -> Result<StepCheck, S
 async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let kube = rebuild_context.kube().await?;
     let all = list_configurations(&kube).await?;
+    // Only those on the host's network count, and a mere tenant can't run one.
     let daemon_sets = kube
         .objects("/apis/apps/v1/daemonsets")
         .await?
+        .take_from_administrator()
         .unwrap_or_default();
     let webhooks = all
         .iter()

@@ -79,10 +79,12 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
     let progress = loop {
         let mut progress = WorkloadProgress::default();
         let taken = rebuild_context.contents.set.manifest.taken;
-        kube.for_each_object("/api/v1/pods", |pod| progress.count_pod(&pod, taken))
-            .await?;
+        kube.for_each_object("/api/v1/pods", |pod| {
+            progress.count_pod(&pod.take_to_show(), taken);
+        })
+        .await?;
         for path in ["/apis/apps/v1/replicasets", "/apis/apps/v1/statefulsets"] {
-            kube.for_each_object(path, |set| progress.count_owner(&set))
+            kube.for_each_object(path, |set| progress.count_owner(&set.take_to_show()))
                 .await?;
         }
         if progress.starting.is_empty() || wait.duration() > rebuild_context.workload_timeout {
