@@ -12,9 +12,10 @@ use super::settings::{HealMode, HealSettings};
 use super::state_store::{self, HealingStateStore};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::{EtcdCluster, holder};
 use kopsrun_journal::LockHolder;
+use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::first_answers::collect_answers;
 use kopsrun_operations::engine::groups::etcd_hosts;
@@ -29,6 +30,8 @@ use tokio::time::timeout;
 const ETCD: Duration = Duration::from_secs(15);
 /// How long etcd's other hosts are waited for once one has answered.
 const STRAGGLERS: Duration = Duration::from_secs(2);
+/// How often the hosts without a Node are looked for. A dead one costs a lookup and a login attempt each time.
+const SEARCH_PAUSE: Duration = Duration::from_secs(300);
 
 pub struct LiveEnvironment {
     pub settings: Arc<HealSettings>,
@@ -41,6 +44,8 @@ pub struct LiveEnvironment {
     pub begin: Instant,
     /// As they were seen last.
     pub watched: Mutex<BTreeMap<String, WatchedNode>>,
+    /// When the hosts without a Node were last looked for.
+    pub searched: Mutex<Option<Instant>>,
 }
 
 impl LiveEnvironment {
@@ -50,6 +55,17 @@ impl LiveEnvironment {
 
     fn watched_nodes(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, WatchedNode>> {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The site keeps the addresses that a search has found.
+    async fn list_nodes(&self, kube: &KubeClient) -> Result<Vec<Node>, StepFailure> {
+        let searched = || self.searched.lock().unwrap_or_else(PoisonError::into_inner);
+        if searched().is_some_and(|at| at.elapsed() < SEARCH_PAUSE) {
+            return Ok(kube.nodes().await?);
+        }
+        let nodes = addresses::list_nodes(self.prober.site(), kube).await?;
+        *searched() = Some(Instant::now());
+        Ok(nodes)
     }
 
     /// Nodes whose objects are gone while they are worked on, as during a replacement: they count, and are gone on with.
@@ -188,8 +204,7 @@ impl Environment for LiveEnvironment {
         let kube = &self.healing_store().kube;
         let ready = node::api::readiness_of(kube).await;
         ready.map_err(|why| format!("the API server is not ready: {why}"))?;
-        let all = addresses::list_nodes(self.prober.site(), kube).await;
-        let all = all.map_err(|why| why.message)?;
+        let all = self.list_nodes(kube).await.map_err(|why| why.message)?;
         let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self
             .prober

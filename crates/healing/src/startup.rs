@@ -151,6 +151,7 @@ pub async fn start(
     };
     let may_change_cluster = settings.mode == HealMode::Act && !parts.plan_only;
     let world = Arc::new(LiveEnvironment {
+        searched: Mutex::default(),
         prober: NodeProber::new(
             parts.site.clone(),
             Arc::clone(&settings),
