@@ -244,29 +244,50 @@ pub(crate) struct TemplateChoice {
     pub(crate) programs: Vec<String>,
     /// The closest node of its kind, and the settings that differ on either. None: it is the only one of its kind.
     pub(crate) settings: Option<(usize, BTreeSet<String>)>,
+    /// Those of these settings that no node of any kind has as this one does.
+    pub(crate) unconfirmed: BTreeSet<String>,
 }
 
-/// Of the first `alike` nodes, the one that the others confirm best. The rest are of another kind, and confirm programs only.
+/// Of the first `alike` nodes, the one that the others confirm best. The rest are of another kind: they confirm programs, and
+/// decide where the first ones disagree.
 pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<TemplateChoice> {
     let choices = (0..alike).map(|index| {
         let (node, others) = (
             &nodes[index],
             [&nodes[..index], &nodes[index + 1..]].concat(),
         );
-        let settings = (0..alike).filter(|other| *other != index).map(|other| {
-            let found = node.differing_settings(&nodes[other]).into_iter();
-            (other, BTreeSet::from_iter(found.map(|one| one.what)))
-        });
+        let list_differing = |other: &NodeSoftware<'_>| -> BTreeSet<String> {
+            node.differing_settings(other)
+                .into_iter()
+                .map(|one| one.what)
+                .collect()
+        };
+        let peers = (0..alike).filter(|other| *other != index);
+        let settings = peers
+            .map(|other| (other, list_differing(&nodes[other])))
+            .min_by_key(|(_, paths)| paths.len());
+
+        let mut unconfirmed = settings
+            .as_ref()
+            .map(|(_, paths)| paths.clone())
+            .unwrap_or_default();
+        for other in &others {
+            if !unconfirmed.is_empty() {
+                unconfirmed = &unconfirmed & &list_differing(other);
+            }
+        }
         TemplateChoice {
             index,
             programs: node.unique_programs_and_authority(&others),
-            settings: settings.min_by_key(|(_, paths)| paths.len()),
+            settings,
+            unconfirmed,
         }
     });
     choices.min_by_key(|choice| {
         let settings = choice.settings.as_ref().map(|(_, paths)| paths.len());
         (
             choice.programs.len(),
+            choice.unconfirmed.len(),
             settings,
             nodes[choice.index].files.len(),
         )
@@ -378,6 +399,19 @@ mod tests {
     }
 
     #[test]
+    fn the_control_plane_decides_between_two_workers() {
+        let [mut bad, good, plane] =
+            [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
+        let unit = bad.files.values_mut().next().expect("a unit");
+        unit.bytes = Secret::new(b"[Service]\nExecStart=/tmp/kubelet\n".to_vec());
+        let nodes = [bad.witness(), good.witness(), plane.witness()];
+
+        assert_eq!(choose(&nodes[..2], 2).expect("one").unconfirmed.len(), 1);
+        let choice = choose(&nodes, 2).expect("one");
+        assert_eq!((choice.index, choice.unconfirmed.len()), (1, 0));
+    }
+
+    #[test]
     fn a_worker_with_a_file_of_its_own_isnt_copied() {
         let [mut bad, good, also] =
             [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
@@ -390,7 +424,7 @@ mod tests {
             (choice.index, choice.settings),
             (1, Some((2, BTreeSet::new())))
         );
-        // Of two, nobody knows which is right: the plan names the file.
+        // Of two, the plan names the file.
         let (_, named) = choose(&nodes, 2).expect("one").settings.expect("compared");
         assert!(named.contains("/etc/cron.d/job"));
     }

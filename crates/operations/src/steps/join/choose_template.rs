@@ -95,8 +95,12 @@ pub(super) async fn choose_template(
         let (mut answering, mut failures) = (VecDeque::new(), 0usize);
         let mut unfit = 0;
         while read.len() < compare_nodes::READ && (read.is_empty() || unfit < MOST_UNFIT) {
-            // Nodes of the other role can only confirm programs.
-            if !is_alike && choose(&read).is_some_and(|choice| choice.programs.is_empty()) {
+            // Nodes of the other role are read only for what these don't confirm.
+            if !is_alike
+                && choose(&read).is_some_and(|choice| {
+                    choice.programs.is_empty() && choice.unconfirmed.is_empty()
+                })
+            {
                 break;
             }
             let count = if is_alike {
@@ -259,8 +263,9 @@ fn describe_comparison(
                     ..=3 => format!("{} in {directory}", files.join(", ")),
                     count => format!("{count} files in {directory}"),
                 });
+            let source = if choice.unconfirmed.is_empty() { "" } else { "; the new node gets them unconfirmed" };
             notes.push(format!(
-                "the settings of {name} differ from those of {}: {}",
+                "the settings of {name} differ from those of {}: {}{source}",
                 name_of(*other),
                 listed.collect::<Vec<_>>().join(", ")
             ));
