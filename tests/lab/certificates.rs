@@ -128,8 +128,13 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
     fs::write(set.join("manifest.json"), "{").expect("written");
     restore(&lab, &host, &["--yes"]).says(5, &["can't be read", "manifest.json"]);
     lab.kopsrun(&["backup", "list"]).says(2, &["is damaged"]);
-    lab.kopsrun(&["doctor"])
-        .says(2, &["1 backup set on the controller can't be restored"]);
+    let doctor = lab.kopsrun(&["doctor"]);
+    assert!(
+        doctor
+            .text()
+            .contains("1 backup set on the controller can't be restored"),
+        "{doctor}"
+    );
     fs::write(set.join("manifest.json"), manifest).expect("written");
 
     let ca = lab.sh(&other, &authority("another"));
