@@ -7,7 +7,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::settings::items;
 use crate::wording::count_of;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{KubeClient, Pod, controller};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
@@ -70,16 +70,15 @@ async fn check_enforced(rebuild_context: &RebuildContext) -> Result<StepCheck, S
 async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let kube = rebuild_context.kube().await?;
     let all = list_configurations(&kube).await?;
-    // Only those on the host's network count, and a mere tenant can't run one.
-    let daemon_sets = kube
-        .objects("/apis/apps/v1/daemonsets")
-        .await?
-        .take_from_administrator()
-        .unwrap_or_default();
+    let mut of_network = BTreeSet::new();
+    kube.for_each_pod(None, |pod| {
+        of_network.extend(find_network_namespace(pod.take_to_confirm()));
+    })
+    .await?;
     let webhooks = all
         .iter()
         .flat_map(|(_, object)| items(&object["webhooks"]));
-    let expression = build_expression(&system_namespaces(webhooks, &daemon_sets));
+    let expression = build_expression(&system_namespaces(webhooks, &of_network));
     for (path, _) in &all {
         rebuild_context
             .update_object(&kube, path, &|object| {
@@ -100,18 +99,28 @@ async fn remove_conditions(rebuild_context: &RebuildContext) -> Result<(), StepF
     Ok(())
 }
 
+/// The namespace of a pod that may be of the network add-on. A tenant can create a DaemonSet for the host's network, but admission
+/// lets none of its pods in. So a pod is the proof, and its DaemonSet is none.
+fn find_network_namespace(pod: Pod) -> Option<String> {
+    let is_daemon = controller(&pod).is_some_and(|(kind, _)| kind == "DaemonSet");
+    if is_daemon && pod.spec?.host_network? {
+        pod.metadata.namespace
+    } else {
+        None
+    }
+}
+
 /// Kubernetes' own, those of the webhooks' pods, and those that may have the network add-on.
 fn system_namespaces<'a>(
     webhooks: impl Iterator<Item = &'a Json>,
-    daemon_sets: &'a [Json],
+    of_network: &'a BTreeSet<String>,
 ) -> BTreeSet<&'a str> {
-    let of_webhooks = webhooks.map(|webhook| &webhook["clientConfig"]["service"]["namespace"]);
-    let of_network = (daemon_sets.iter())
-        .filter(|set| set["spec"]["template"]["spec"]["hostNetwork"] == true)
-        .map(|set| &set["metadata"]["namespace"]);
-    let found = of_webhooks.chain(of_network).filter_map(Json::as_str);
-    found
-        .chain(["kube-system", "kube-public", "kube-node-lease"])
+    let of_webhooks =
+        webhooks.filter_map(|webhook| webhook["clientConfig"]["service"]["namespace"].as_str());
+    let of_kubernetes = ["kube-system", "kube-public", "kube-node-lease"];
+    of_webhooks
+        .chain(of_network.iter().map(String::as_str))
+        .chain(of_kubernetes)
         .collect()
 }
 
@@ -163,9 +172,16 @@ mod tests {
     #[test]
     fn only_webhooks_and_host_networks_make_a_system_namespace() {
         let webhook = json!({ "clientConfig": { "service": { "namespace": "policy" } } });
-        let set = |namespace: &str, host: bool| json!({ "metadata": { "namespace": namespace }, "spec": { "template": { "spec": { "hostNetwork": host } } } });
-        let sets = [set("cni", true), set("shop", false)];
-        let found = system_namespaces([&webhook].into_iter(), &sets);
+        let find = |namespace: &str, is_on_host: bool| {
+            let owner = json!({ "apiVersion": "apps/v1", "kind": "DaemonSet", "name": "a", "uid": "1", "controller": true });
+            let pod = json!({ "metadata": { "namespace": namespace, "ownerReferences": [owner] }, "spec": { "hostNetwork": is_on_host, "containers": [] } });
+            find_network_namespace(serde_json::from_value(pod).expect("a pod"))
+        };
+        let of_network = [find("cni", true), find("shop", false)]
+            .into_iter()
+            .flatten()
+            .collect();
+        let found = system_namespaces([&webhook].into_iter(), &of_network);
         assert!(found.contains("policy") && found.contains("cni") && !found.contains("shop"));
     }
 }
