@@ -6,6 +6,7 @@
 #   tag stop-pods  take the manifests of the control plane and etcd from the kubelet; kopsrun waits until their processes are gone
 #   tag stop       stop and disable the services: the kubelet, kube-proxy, the control plane and etcd
 #   kopsrun        end the remaining pods, and delete the node; this can't be undone
+#   tag save-keys  copy the keys that no other host has, because the next tag would delete them
 #   tag reset      remove the kubelet's credentials, so that it cannot rejoin the cluster
 #   kopsrun        take its etcd member out of the API servers' settings
 #   tag remove-keys

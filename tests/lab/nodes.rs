@@ -405,6 +405,10 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a new control plane");
 
+    let only_key = "/etc/kubernetes/ssl/front-proxy-ca.key";
+    for host in &control_planes[1..] {
+        lab.sh(host, &format!("mv {only_key} /root/"));
+    }
     // It is the endpoint in kubeadm-config and cluster-info.
     let remove = [
         "remove-node",
@@ -429,7 +433,15 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     lab.kopsrun(&["remove-node", "node2", "--yes", "--without-backup"])
         .says(5, &["2 voters would be left"]);
     let keys = "grep -rls -e 'PRIVATE KEY' -e client-key-data /etc/ssl/etcd /etc/kubernetes /root/.kube; :";
-    assert_eq!(lab.sh("node1", keys), "");
+    let left = lab.sh("node1", keys);
+    assert!(left.lines().all(|path| path == only_key), "{left}");
+    lab.sh(
+        "node1",
+        &format!("test -s /var/lib/kopsrun-last-keys{only_key}"),
+    );
+    for host in &control_planes[1..] {
+        lab.sh(host, &format!("mv /root/front-proxy-ca.key {only_key}"));
+    }
     ClusterCheck::new(cluster, &control_planes[1..], &nodes[1..])
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a control plane's removal");

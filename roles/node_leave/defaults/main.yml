@@ -7,3 +7,5 @@ node_leaves_pods: []
 node_kubeconfig: /etc/kubernetes/kubelet.conf
 # Files and directories with keys of the cluster. kopsrun finds them by their content.
 node_keys: []
+# Where the last copy of a key is safe from `kubeadm reset`.
+node_last_keys_dir: /var/lib/kopsrun-last-keys

@@ -58,6 +58,13 @@
   loop: "{{ node_leaves }}"
   tags: start
 
+- name: Copy the keys that no other host has
+  shell: umask 077; mkdir -p "$to" && cp --parents -t "$to" -- {{ node_keys | map('quote') | join(' ') }} && sync
+  environment:
+    to: "{{ node_last_keys_dir }}"
+  when: node_keys | length > 0
+  tags: save-keys
+
 - name: Remove the Kubernetes configuration
   import_tasks: reset.yml
   tags: reset

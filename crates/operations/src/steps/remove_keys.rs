@@ -8,12 +8,13 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure, groups, host_files};
 use crate::facts::certs::host_credentials::{CredentialFile, CredentialFiles, HostCredentials};
-use crate::facts::certs::leftover_keys::{ClusterKeys, KeyFate, has_keys};
-use crate::facts::certs::rotation;
+use crate::facts::certs::leftover_keys::{ClusterKeys, KeyFate, LAST_COPIES, has_keys};
+use crate::facts::certs::{kubelet_files, rotation};
 use crate::facts::node;
 use crate::wording::{count_of, list_some};
 use futures::future::join_all;
 use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
 use kopsrun_journal::EventSink;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ const CONNECT: Duration = Duration::from_secs(10);
 struct KeyRemoval {
     cx: RunContext,
     host: String,
+    /// The node is gone, and its machine may be hostile. So what is left after one try is a warning, and no failure.
+    has_tried: AtomicBool,
     /// A step is checked several times, and the operator is told once what stays.
     has_warned: AtomicBool,
 }
@@ -41,10 +44,20 @@ struct LeftoverKeys {
     staying: Vec<String>,
 }
 
+impl LeftoverKeys {
+    fn keep_all(why: &str) -> Self {
+        Self {
+            to_delete: Vec::new(),
+            staying: vec![format!("its keys stay: {why}")],
+        }
+    }
+}
+
 pub(crate) fn step(cx: &RunContext, host: &str) -> SharedStep {
     let removal = KeyRemoval {
         cx: cx.clone(),
         host: host.to_owned(),
+        has_tried: AtomicBool::new(false),
         has_warned: AtomicBool::new(false),
     };
     StepDefinition::new(TAG, check, run)
@@ -54,9 +67,16 @@ pub(crate) fn step(cx: &RunContext, host: &str) -> SharedStep {
 }
 
 async fn check(removal: &KeyRemoval) -> Result<StepCheck, StepFailure> {
-    let found = find_keys(&removal.cx.site, &removal.host).await?;
+    let found = find_keys(&removal.cx.site, &removal.host).await;
+    let mut found = found.unwrap_or_else(|why| LeftoverKeys::keep_all(&why.message));
     if !found.to_delete.is_empty() {
-        return Ok(StepCheck::Needed);
+        if !removal.has_tried.load(Ordering::Relaxed) {
+            return Ok(StepCheck::Needed);
+        }
+        found.staying.push(format!(
+            "these keys could not be deleted: {}",
+            list_some(&found.to_delete)
+        ));
     }
     if found.staying.is_empty() {
         return Ok(StepCheck::Done(
@@ -73,13 +93,36 @@ async fn check(removal: &KeyRemoval) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(removal: &KeyRemoval) -> Result<(), StepFailure> {
-    let found = find_keys(&removal.cx.site, &removal.host).await?;
-    let variables = vars([("node_keys", json!(found.to_delete))]);
-    removal
-        .cx
-        .step_file(STEP_FILE)
-        .run(&removal.host, TAG, variables)
+    let KeyRemoval { cx, host, .. } = removal;
+    let delete = async {
+        let variables = vars([(
+            "node_keys",
+            json!(find_keys(&cx.site, host).await?.to_delete),
+        )]);
+        cx.step_file(STEP_FILE).run(host, TAG, variables).await
+    };
+    if let Err(why) = delete.await {
+        cx.warn(Some(host), why.message);
+    }
+    removal.has_tried.store(true, Ordering::Relaxed);
+    Ok(())
+}
+
+/// The files of this host with a key that the cluster needs, and that no other host has.
+///
+/// # Errors
+/// The host can't be read.
+pub(crate) async fn list_last_copies(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<Vec<String>, StepFailure> {
+    let files = read_files(HostCredentials::read(site, host).await?).await?;
+    let cluster = read_staying_hosts(site, host)
         .await
+        .unwrap_or_else(|| ClusterKeys::without_keys(&files));
+    let mut fates = cluster.judge_files(&files);
+    fates.retain(|path, fate| *fate == KeyFate::KeepLastCopy && !path.starts_with(LAST_COPIES));
+    Ok(fates.into_keys().collect())
 }
 
 async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepFailure> {
@@ -97,28 +140,41 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
     if !has_keys(&files) {
         return Ok(LeftoverKeys::default());
     }
-    let keep_all = |why: String| LeftoverKeys {
-        to_delete: Vec::new(),
-        staying: vec![format!("its keys stay, because {why}")],
-    };
     if let Some(program) = running {
-        return Ok(keep_all(format!("{program} still runs there")));
+        return Ok(LeftoverKeys::keep_all(&format!(
+            "{program} is still in use there"
+        )));
     }
     let Some(cluster) = read_staying_hosts(site, host).await else {
-        return Ok(keep_all(
-            "no other control-plane or etcd host can be read".to_owned(),
+        return Ok(LeftoverKeys::keep_all(
+            "no other control-plane or etcd host can be read",
         ));
     };
     Ok(sort_fates(&cluster.judge_files(&files), &files))
 }
 
-/// Also those of a rotation that is under way.
+/// Also those that no component reads: of a rotation that is under way, a kubelet's earlier keys, and an editor's hidden copies.
 async fn read_files(credentials: HostCredentials) -> Result<CredentialFiles, StepFailure> {
-    let of_rotation = host_files::files(&credentials.remote, &[rotation::DIRECTORY]).await?;
+    let find = [
+        "find",
+        KUBE_DIR,
+        KUBESPRAY_ETCD_DIR,
+        "-name",
+        ".*",
+        "-type",
+        "f",
+        "-size",
+        "-1024k",
+    ];
+    let hidden = credentials.remote.query(&find).await?.output;
+    let mut paths = vec![rotation::DIRECTORY, kubelet_files::DIRECTORY, LAST_COPIES];
+    paths.extend(hidden.lines());
+    let unused = host_files::files(&credentials.remote, &paths).await?;
+
     let mut files = credentials.files;
     files.extend(credentials.foreign);
     files.extend(
-        of_rotation
+        unused
             .into_iter()
             .map(|(path, file)| (path, CredentialFile::parse(file))),
     );
@@ -172,7 +228,7 @@ fn sort_fates(fates: &BTreeMap<String, KeyFate>, files: &CredentialFiles) -> Lef
     let shared = select(KeyFate::KeepShared);
     if !shared.is_empty() {
         found.staying.push(format!(
-            "keys of the cluster stay in {} that others may need: {}",
+            "keys or tokens stay in {} that others may need: {}",
             count_of(shared.len(), "file"),
             list_some(&shared)
         ));

@@ -12,6 +12,9 @@ use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
 use std::collections::BTreeMap;
 use std::path::Path;
 
+/// Has the last copies of keys on a host that has left, safe from `kubeadm reset`.
+pub(crate) const LAST_COPIES: &str = "/var/lib/kopsrun-last-keys";
+
 /// What the control-plane and etcd hosts that stay have.
 #[derive(Default)]
 pub(crate) struct ClusterKeys {
@@ -49,6 +52,16 @@ impl ClusterKeys {
         });
         for key in record.into_iter().flat_map(|record| record.keys) {
             self.signers.extend([key.old, key.new]);
+        }
+    }
+
+    /// For a host that is the only one to ask: all its CAs count, and nobody else has their keys.
+    pub(crate) fn without_keys(files: &CredentialFiles) -> Self {
+        let mut own = Self::default();
+        own.add_host(files);
+        Self {
+            signers: own.signers,
+            ..Self::default()
         }
     }
 
@@ -98,6 +111,21 @@ impl ClusterKeys {
             }));
         }
 
+        // Such as the kubeconfig of a network add-on. Its CA shows whose token it has. Without one, that is unknown.
+        if has_token(file)
+            && is_clusters_path(path)
+            && self.signers.iter().any(|signer| file.trusts(signer))
+        {
+            fates.push(Some(KeyFate::Delete));
+        } else if has_token(file)
+            && file.sections.is_empty()
+            && NETWORK_DIRECTORIES
+                .iter()
+                .any(|directory| path.starts_with(directory))
+        {
+            fates.push(Some(KeyFate::KeepShared));
+        }
+
         let fate = fates.iter().flatten().copied().max()?;
         // A kubeconfig may have the keys of other clusters too.
         let is_shared = fates.contains(&None) || Path::new(path).starts_with("/home");
@@ -145,11 +173,18 @@ impl ClusterKeys {
     }
 }
 
-/// Returns whether the files have any private key or encryption key, of whatever cluster.
+/// Returns whether the files have any private key, encryption key or token, of whatever cluster.
 pub(crate) fn has_keys(files: &CredentialFiles) -> bool {
     files.values().any(|file| {
-        file.blocks().any(PemBlock::is_private) || !list_encryption_keys(file).is_empty()
+        file.blocks().any(PemBlock::is_private)
+            || has_token(file)
+            || !list_encryption_keys(file).is_empty()
     })
+}
+
+fn has_token(file: &CredentialFile) -> bool {
+    let text = String::from_utf8_lossy(file.found.bytes.expose());
+    text.contains(" token: ") || text.contains("\"token\":")
 }
 
 fn list_encryption_keys(file: &CredentialFile) -> Vec<EncryptionKey> {
@@ -168,6 +203,7 @@ fn is_clusters_path(path: &str) -> bool {
         KUBESPRAY_ETCD_DIR,
         kubelet_files::DIRECTORY,
         rotation::DIRECTORY,
+        LAST_COPIES,
     ];
     usual
         .iter()
@@ -237,6 +273,20 @@ mod tests {
         ];
 
         assert!(list_fates(&[(CA, &ours.pem), (CA_KEY, &ours.key)], &leaving).is_empty());
+    }
+
+    #[test]
+    fn a_token_goes_if_its_kubeconfig_trusts_this_cluster() {
+        use base64::Engine as _;
+        let [[ours, _], [other, _]] = ["ours", "other"].map(create_pairs);
+        let kubeconfig = format!(
+            "certificate-authority-data: {}\nuser:\n  token: abc\n",
+            base64::prelude::BASE64_STANDARD.encode(&ours.pem)
+        );
+        let leaving = [("/etc/cni/net.d/calico-kubeconfig", &*kubeconfig)];
+
+        assert_eq!(list_fates(&[(CA, &ours.pem)], &leaving).len(), 1);
+        assert!(list_fates(&[(CA, &other.pem)], &leaving).is_empty());
     }
 
     #[test]

@@ -90,7 +90,14 @@ impl RemoveContext {
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
         if self.remote.is_some() {
-            for part in ["stop-pods", "stop", "start", "reset", remove_keys::TAG] {
+            for part in [
+                "stop-pods",
+                "stop",
+                "start",
+                "save-keys",
+                "reset",
+                remove_keys::TAG,
+            ] {
                 self.parts().check(&self.host, part, IndexMap::new())?;
             }
         }

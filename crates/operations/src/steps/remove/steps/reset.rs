@@ -1,9 +1,15 @@
 //! The machine loses its access to the cluster.
 
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{StepCheck, StepFailure};
+use crate::facts::certs::leftover_keys::LAST_COPIES;
 use crate::facts::machine::read_machine;
+use crate::steps::leave::STEP_FILE;
 use crate::steps::remove::RemoveContext;
+use crate::steps::remove_keys;
+use kopsrun_journal::EventSink;
+use serde_json::json;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
@@ -27,5 +33,28 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    let (cx, host) = (&removal.cx, &removal.host);
+    // kubeadm reset empties the directory of the CAs.
+    let last_copies = if removal.plane {
+        remove_keys::list_last_copies(&cx.site, host).await?
+    } else {
+        Vec::new()
+    };
+    if !last_copies.is_empty() {
+        let variables = vars([
+            ("node_keys", json!(last_copies)),
+            ("node_last_keys_dir", json!(LAST_COPIES)),
+        ]);
+        cx.step_file(STEP_FILE)
+            .run(host, "save-keys", variables)
+            .await?;
+        cx.warn(
+            Some(host),
+            format!(
+                "no other host has {}: a copy is in {LAST_COPIES}",
+                last_copies.join(", ")
+            ),
+        );
+    }
     removal.run_playbook_tag("reset").await
 }
