@@ -90,7 +90,8 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
         let mut bytes = Vec::new();
         entry.read_to_end(&mut bytes)?;
         let content = HostFile {
-            mode: header.mode()? & 0o7777,
+            // With the setuid bit, a file of settings could be a way to root on the next node.
+            mode: header.mode()? & 0o777,
             owner: name(header.username_bytes(), header.uid()?),
             group: name(header.groupname_bytes(), header.gid()?),
             bytes: Secret::new(bytes),

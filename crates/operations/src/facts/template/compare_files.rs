@@ -127,20 +127,33 @@ fn find_open_quote(line: &str, mut open: Option<char>) -> Option<char> {
     open
 }
 
-/// A kubelet would choose the same without these flags.
+/// A kubelet would choose the same without these flags. They are left out only among its other flags: before a key of YAML or a flag's
+/// value, the same text would change what that means.
 fn remove_default_flags(line: &str, own: &NodeNames) -> String {
+    let is_of_kubelet = line
+        .trim_start_matches("Environment=")
+        .trim_start_matches('"')
+        .starts_with("KUBELET_")
+        || line.starts_with("ExecStart=") && line.contains("/kubelet ");
     let mut line = line.to_owned();
+    if !is_of_kubelet {
+        return line;
+    }
+
     for flag in [
         format!("--node-ip={}", own.address),
         format!("--hostname-override={}", own.name),
     ] {
-        for (whole, rest) in [
-            (format!(" {flag} "), " "),
-            (format!("\"{flag} "), "\""),
-            (format!(" {flag}\""), "\""),
-            (format!("\"{flag}\""), "\"\""),
-        ] {
-            line = line.replacen(&whole, rest, 1);
+        line = line.replacen(&format!(" {flag} --"), " --", 1).replacen(
+            &format!("=\"{flag} --"),
+            "=\"--",
+            1,
+        );
+        if let Some(head) = line
+            .strip_suffix(&format!("{flag}\""))
+            .filter(|head| head.ends_with([' ', '"']))
+        {
+            line = format!("{}\"", head.strip_suffix(' ').unwrap_or(head));
         }
     }
     line
@@ -269,8 +282,8 @@ mod tests {
     fn expected_differences_are_left_out() {
         for (one, two) in [
             (
-                "A=\"--v=2\"\nlease: w1\nNO_PROXY=w1,w2",
-                "A=\"--node-ip=10.0.0.2 --v=2\"\nlease: w2\nNO_PROXY=w1,w2",
+                "KUBELET_A=\"--v=2\"\nlease: w1\nNO_PROXY=w1,w2",
+                "KUBELET_A=\"--node-ip=10.0.0.2 --v=2\"\nlease: w2\nNO_PROXY=w1,w2",
             ),
             (
                 "- --etcd-servers=a,b\nproviderID: x://1",
@@ -305,6 +318,33 @@ mod tests {
         ] {
             let forged = honest.replacen(part, forged, 1);
             assert!(compare_texts(&forged, honest).is_some(), "{forged:?}");
+        }
+    }
+
+    #[test]
+    fn a_default_flag_is_left_out_only_among_other_flags() {
+        assert_eq!(
+            compare_texts(
+                "KUBELET_A=\"--v=2 --node-ip=10.0.0.1\"",
+                "KUBELET_A=\"--v=2\""
+            ),
+            None
+        );
+        for (honest, forged) in [
+            (
+                "  readOnly: true",
+                "  --hostname-override=w1 readOnly: true",
+            ),
+            (
+                "KUBELET_A=\"--config /a\"",
+                "KUBELET_A=\"--config --node-ip=10.0.0.1 /a\"",
+            ),
+            (
+                "KUBELET_A=\"--v=2\"",
+                "KUBELET_A= --node-ip=10.0.0.1\"--v=2\"",
+            ),
+        ] {
+            assert!(compare_texts(forged, honest).is_some(), "{forged}");
         }
     }
 

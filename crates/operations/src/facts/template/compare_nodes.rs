@@ -244,7 +244,7 @@ pub(crate) struct TemplateChoice {
     pub(crate) programs: Vec<String>,
     /// The closest node of its kind, and the settings that differ on either. None: it is the only one of its kind.
     pub(crate) settings: Option<(usize, BTreeSet<String>)>,
-    /// Those of these settings that no node of any kind has as this one does.
+    /// Those of these settings that no node of any kind has as this one does, and its release if no other has that.
     pub(crate) unconfirmed: BTreeSet<String>,
 }
 
@@ -276,6 +276,14 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
                 unconfirmed = &unconfirmed & &list_differing(other);
             }
         }
+        // Packages are compared less strictly between releases, and a node can report any release.
+        if settings.is_some()
+            && others
+                .iter()
+                .all(|other| other.system.release != node.system.release)
+        {
+            unconfirmed.insert("the system's release".to_owned());
+        }
         TemplateChoice {
             index,
             programs: node.unique_programs_and_authority(&others),
@@ -284,12 +292,16 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
         }
     });
     choices.min_by_key(|choice| {
+        let node = &nodes[choice.index];
         let settings = choice.settings.as_ref().map(|(_, paths)| paths.len());
         (
             choice.programs.len(),
             choice.unconfirmed.len(),
             settings,
-            nodes[choice.index].files.len(),
+            node.files
+                .keys()
+                .filter(|path| node.is_in_use(path))
+                .count(),
         )
     })
 }
@@ -409,6 +421,17 @@ mod tests {
         assert_eq!(choose(&nodes[..2], 2).expect("one").unconfirmed.len(), 1);
         let choice = choose(&nodes, 2).expect("one");
         assert_eq!((choice.index, choice.unconfirmed.len()), (1, 0));
+    }
+
+    #[test]
+    fn a_release_that_only_one_node_reports_loses() {
+        let [mut bad, good, plane] =
+            [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
+        bad.system.release = "debian 99".to_owned();
+
+        let choice = choose(&[bad.witness(), good.witness(), plane.witness()], 2);
+
+        assert_eq!(choice.expect("one").index, 1);
     }
 
     #[test]

@@ -250,7 +250,7 @@ fn describe_comparison(
         )),
         Some((_, paths)) if paths.is_empty() => {}
         Some((other, paths)) => {
-            // Files of one directory share its name: a directory of certificates would fill the screen.
+            // Files of one directory share its name, to keep the note short.
             let mut by_directory = std::collections::BTreeMap::<&str, Vec<&str>>::new();
             for path in paths {
                 let (directory, file) = path.rsplit_once('/').unwrap_or(("", path));
@@ -258,11 +258,7 @@ fn describe_comparison(
             }
             let listed = by_directory
                 .iter()
-                .map(|(directory, files)| match files.len() {
-                    _ if directory.is_empty() => files.join(", "),
-                    ..=3 => format!("{} in {directory}", files.join(", ")),
-                    count => format!("{count} files in {directory}"),
-                });
+                .map(|(directory, files)| match *directory { "" => files.join(", "), _ => format!("{} in {directory}", files.join(", ")), });
             let source = if choice.unconfirmed.is_empty() { "" } else { "; the new node gets them unconfirmed" };
             notes.push(format!(
                 "the settings of {name} differ from those of {}: {}{source}",

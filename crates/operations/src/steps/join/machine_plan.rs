@@ -24,7 +24,7 @@ use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::layout::{
-    KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, SUPER_ADMIN_KUBECONFIG,
+    KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, SUPER_ADMIN_KUBECONFIG, UNIT_DIRECTORY,
 };
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::secret::Secret;
@@ -57,6 +57,20 @@ pub(super) struct PrivateDirectory {
     pub(super) group: String,
 }
 
+/// Other programs have their files there too. A closed `/etc` would even lock kopsrun out.
+fn is_system_directory(path: &str) -> bool {
+    path.matches('/').count() < 2
+        || ["/usr/", "/lib/"].iter().any(|top| path.starts_with(top))
+        || [
+            UNIT_DIRECTORY,
+            "/etc/default",
+            "/etc/sysconfig",
+            "/etc/systemd",
+            "/var/lib",
+        ]
+        .contains(&path)
+}
+
 impl JoinContext {
     /// Of the directories in which `files` lie. Any other is made with the mode 0755.
     async fn read_private_directories(
@@ -66,16 +80,22 @@ impl JoinContext {
         let parents: BTreeSet<&str> = files
             .iter()
             .filter_map(|file| Some(file.path().rsplit_once('/')?.0))
+            .filter(|path| !is_system_directory(path))
             .collect();
-        let argv = ["stat", "-L", "-c", "%a %U %G %n", "--"]
+        let argv: Vec<&str> = ["stat", "-L", "-c", "%a %U %G %n", "--"]
             .into_iter()
-            .chain(parents.iter().copied());
-        let rows = self
-            .peer
-            .remote
-            .query(&argv.collect::<Vec<_>>())
-            .await?
-            .output;
+            .chain(parents.iter().copied())
+            .collect();
+        let rows = self.peer.remote.query(&argv).await?.output;
+        // Whoever owns a directory of manifests or units is root. So a worker's word needs a second one.
+        let second_rows = match self
+            .witness
+            .as_ref()
+            .filter(|_| !self.peer.is_on_control_plane())
+        {
+            Some(witness) => witness.remote.query(&argv).await?.output,
+            None => rows.clone(),
+        };
 
         let directories = rows.lines().filter_map(|row| {
             let [mode, owner, group, path] = row.splitn(4, ' ').collect::<Vec<_>>()[..] else {
@@ -89,7 +109,8 @@ impl JoinContext {
                     .all(|name| is_plain_word(name) && *name != "UNKNOWN");
             // A link is made by its own task, and its target has an entry too.
             let is_link = self.peer.system.links.contains_key(path);
-            (is_private && is_known && !is_link).then(|| PrivateDirectory {
+            let is_confirmed = second_rows.lines().any(|second| second == row);
+            (is_private && is_known && is_confirmed && !is_link).then(|| PrivateDirectory {
                 path: path.to_owned(),
                 mode: format!("0{mode}"),
                 owner: owner.to_owned(),
