@@ -83,12 +83,11 @@ impl InheritedMarks {
 
     /// For the plan.
     pub(super) fn describe(&self, old: &str) -> Vec<String> {
-        let keys = self
-            .marks
-            .labels
-            .keys()
-            .chain(self.annotations.keys())
-            .cloned();
+        let annotations = self
+            .annotations
+            .iter()
+            .map(|(key, value)| format!("{key}={value:.60}"));
+        let keys = self.marks.labels.keys().cloned().chain(annotations);
         let mut kept: Vec<String> = keys
             .chain(self.marks.taints.iter().map(ToString::to_string))
             .collect();
@@ -101,10 +100,11 @@ impl InheritedMarks {
         });
 
         let mut notes = Vec::new();
+        // All are named: the old node's kubelet may have written them, and could hide one among many.
         if !kept.is_empty() {
             notes.push(format!(
                 "labels, annotations and taints of {old} that the new node gets: {}",
-                list_some(&kept)
+                kept.join(", ")
             ));
         }
         if !self.left_out.is_empty() {
@@ -223,6 +223,22 @@ mod tests {
         );
         assert!(inherited.marks.labels.keys().eq(["team"]));
         assert_eq!(inherited.of_unknown_writer, ["rack"]);
+    }
+
+    #[test]
+    fn the_plan_names_every_mark_that_follows() {
+        let mut inherited = inherit();
+        inherited
+            .marks
+            .labels
+            .extend((0..20).map(|n| (format!("filler{n}"), String::new())));
+
+        let notes = inherited.describe("node4").join("\n");
+
+        assert!(
+            notes.contains("projectcalico.org/ASNumber=") && notes.contains("gpu"),
+            "{notes}"
+        );
     }
 
     #[test]
