@@ -16,10 +16,10 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::machine::read_machine;
 use crate::wording::list_some;
 use futures::future::join_all;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Kubelet, Node, WrittenBy, is_on};
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use kopsrun_journal::EventSink;
 use kopsrun_runner::facts::FactCache;
 use std::collections::{BTreeMap, BTreeSet};
@@ -348,6 +348,20 @@ pub fn require_node<'a>(
         StepFailure::new(format!("there is no node {host}"))
             .suggest(host, &all)
             .hint(format!("the cluster's nodes: {}", list_some(&all)))
+    })
+}
+
+/// # Errors
+/// The kubelet reports something that is no version.
+pub(crate) fn parse_kubelet_version(node: &Node) -> Result<ReleaseVersion, StepFailure> {
+    let (name, reported) = (name(node), kube::kubelet_version(node).take_to_hold_up());
+    ReleaseVersion::parse(reported).ok_or_else(|| {
+        StepFailure::new(format!(
+            "{name}: '{reported}' is not a valid kubelet version"
+        ))
+        .hint(format!(
+            "its kubelet reports that: repair it, or remove the node: kopsrun remove-node {name}"
+        ))
     })
 }
 

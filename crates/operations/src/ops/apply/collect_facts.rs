@@ -21,8 +21,7 @@ use crate::ops::{configure, upgrade};
 use crate::steps::labels_taints::is_plane_taint;
 use crate::steps::{join, maintenance_cordon};
 use futures::future::join_all;
-use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, machine_id, taints};
 use kopsrun_cluster::{ClusterView, ObservedMember};
 use kopsrun_journal::RunSummary;
 use serde_json::Value as Json;
@@ -179,17 +178,10 @@ impl<'a> LiveCluster<'a> {
         let is_worker = spec.workers.iter().any(|worker| worker == host);
         let mut live = None;
         if let Some(found) = found {
-            let (name, version) = (
-                node::name(found),
-                kubelet_version(found).take_for_own_node(),
-            );
+            let name = node::name(found);
             let applied = self.applied.get(name).cloned().unwrap_or_default();
             live = Some(ComparedNode {
-                kubelet: ReleaseVersion::parse(version).ok_or_else(|| {
-                    StepFailure::new(format!(
-                        "{name}: '{version}' is not a valid kubelet version"
-                    ))
-                })?,
+                kubelet: node::parse_kubelet_version(found)?,
                 is_ready: is_ready(found),
                 is_plane: self.is_plane(found) || wants_plane && api::answers(site, host).await,
                 refuses_pods: is_worker

@@ -20,7 +20,7 @@ use crate::steps::rolling::AT_ONCE;
 use crate::steps::rolling::RollingTarget;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version};
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn facts(
@@ -101,12 +101,7 @@ fn observe_node(
     options: &UpgradeOptions,
 ) -> Result<ObservedNode, StepFailure> {
     let name = node::name(node).to_owned();
-    let reported = kubelet_version(node).take_to_hold_up();
-    let kubelet = ReleaseVersion::parse(reported).ok_or_else(|| {
-        StepFailure::new(format!(
-            "{name}: '{reported}' is not a valid kubelet version"
-        ))
-    })?;
+    let kubelet = node::parse_kubelet_version(node)?;
     Ok(ObservedNode {
         zone: node::zone(node),
         serves: drain::takes_pods(node),

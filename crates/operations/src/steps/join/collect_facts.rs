@@ -15,7 +15,7 @@ use crate::facts::{api_route, node};
 use crate::steps::inspect_machine::{self, NewMachineInspection};
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::provisioner::NodeProvisioner;
-use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
+use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready, machine_id};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
@@ -79,7 +79,7 @@ pub(super) async fn read_machine(
     };
     // The advice for a cloned disk would reset a healthy node.
     let is_this_machine = |other: &&Node| {
-        is_on(other, &look.id)
+        machine_id(other).take_to_confirm() == Some(&look.id)
             && node::name(other) != new_node.who.name
             && node::internal_addresses(other)
                 .take_to_hold_up()
@@ -91,7 +91,11 @@ pub(super) async fn read_machine(
             new_node.who.address,
             node::name(other)
         ))
-        .hint(format!("correct the address of {host} in the inventory")));
+        .hint(format!("correct the address of {host} in the inventory"))
+        .hint(format!(
+            "if that is right, the node reports a false one: kopsrun remove-node {}",
+            node::name(other)
+        )));
     }
     let no_api = match kubeconfig::value(&peer.kubeconfig, "server") {
         Some(mut server) => {

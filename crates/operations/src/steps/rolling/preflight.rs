@@ -7,7 +7,7 @@ use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
 use crate::facts::machine::read_machine;
 use crate::facts::node::disruption_budget::{BudgetNode, describe_exhausted};
-use crate::facts::workloads::workload_name;
+use crate::facts::workloads::{has_finished, workload_name};
 use crate::facts::{control_plane, node};
 use crate::steps::drain::takes_pods;
 use crate::steps::{maintenance_cordon, outcome, readiness};
@@ -229,7 +229,8 @@ impl RollingContext {
             .pods_on(node::name(node), "")
             .await?
             .take_to_confirm();
-        Ok(most.is_none_or(|most| pods.len() < most)
+        let running = pods.iter().filter(|pod| !has_finished(pod)).count();
+        Ok(most.is_none_or(|most| running < most)
             && !taints(node)
                 .iter()
                 .any(|one| one.key.ends_with("-pressure")))
