@@ -4,7 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use kopsrun_cluster::kube::{KubeClient, Node, NodeCordon, cordoned_by, labels};
-use kopsrun_journal::{RecordedRun, RunState};
+use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use std::collections::BTreeMap;
 
 /// Load balancers leave out nodes that have this label, whatever its value.
@@ -45,18 +45,18 @@ fn balancer_label(node: &Node) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// A run holds the node. Its kubelet can fake that, so it decides only about this node: see [`has_half_done_node`].
+/// A run holds the node. Its kubelet can fake that, so it skips no check: see [`has_half_done_node`].
 pub fn is_held(node: &Node) -> bool {
     balancer_label(node) == Some(OURS) || cordoned_by(node).as_ref().is_some_and(by_a_run)
 }
 
-/// Whether a run has left one of the nodes out of service, for callers that then skip a check of the whole cluster.
+/// Whether a run has left one of the nodes out of service, for callers that then skip a check.
 ///
-/// A worker's mark counts only if this controller has the record of that run, and the run has not ended.
+/// A worker's mark counts only if this controller has the record of that run, and the run has not succeeded.
 pub(crate) fn has_half_done_node(site: &ClusterSite, nodes: &[Node]) -> bool {
     let has_open_run = |node: &Node| {
         let run = holder(node).and_then(|id| kopsrun_journal::summary(&site.runs, &id));
-        run.is_some_and(|run| run.is_unfinished() || run.state == RunState::Running)
+        run.is_some_and(|run| run.state != RunState::Ended(RunEnd::Done))
     };
     nodes
         .iter()

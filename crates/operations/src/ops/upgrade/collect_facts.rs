@@ -70,7 +70,7 @@ pub(super) async fn facts(
     Ok(UpgradeFacts {
         nodes: looks.try_collect().await?,
         etcd,
-        is_begun: all.iter().any(maintenance_cordon::is_held),
+        is_begun: maintenance_cordon::has_half_done_node(site, &all),
         others_at_work: concurrent_maintenance::find_maintenance(kube, &all).await?,
     })
 }

@@ -33,7 +33,7 @@ use crate::ops::upgrade_etcd as etcd_upgrade;
 use crate::ops::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, steps};
-use crate::steps::{lock_cluster, maintenance_cordon, trial};
+use crate::steps::{lock_cluster, trial};
 use crate::tools::backup::trial_start::TrialChange;
 use crate::wording::count_of;
 use kopsrun_cluster::ReleaseVersion;
@@ -193,7 +193,7 @@ impl Operation for UpgradeOptions {
             let outlook = hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?;
             notes.extend(outlook.notes.iter().cloned());
             // Nothing holds up a node that an earlier run has left half-way.
-            if !self.without_trial && !maintenance_cordon::has_half_done_node(&cx.site, &nodes) {
+            if !self.without_trial && !facts.is_begun {
                 trials = plan_trials(cx, &plan, &facts, &outlook).await;
             }
         }

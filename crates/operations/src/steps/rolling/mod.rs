@@ -229,6 +229,14 @@ impl RollingContext {
         }
     }
 
+    async fn is_half_done(&self, name: &str) -> Result<bool, StepFailure> {
+        let node = self.kube.node(name).await?;
+        Ok(maintenance_cordon::has_half_done_node(
+            &self.cx.site,
+            node.as_slice(),
+        ))
+    }
+
     async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
         Ok(self
             .kube

@@ -118,7 +118,7 @@ impl RollingContext {
     ) -> Result<(), StepFailure> {
         let mut is_begun = true;
         for target in wave {
-            is_begun = is_begun && self.is_held(&target.name).await?;
+            is_begun = is_begun && self.is_half_done(&target.name).await?;
         }
         self.can_go_on(wave, running, is_begun).await
     }
@@ -138,14 +138,14 @@ impl RollingContext {
                 let survey = settings.survey(&self.kube, &target.name).await?;
                 Ok::<_, StepFailure>((
                     &target.name,
-                    self.is_held(&target.name).await?,
+                    self.is_half_done(&target.name).await?,
                     survey.evict,
                 ))
             });
         let mut surveys = stream::iter(each).buffered(AT_ONCE);
         let (mut leaving, mut samples) = (Vec::new(), BTreeMap::new());
-        while let Some((name, is_held, pods)) = surveys.try_next().await? {
-            if is_held {
+        while let Some((name, is_half_done, pods)) = surveys.try_next().await? {
+            if is_half_done {
                 return Ok(());
             }
             leaving.push((name, Vec::from_iter(pods.iter().filter_map(workload_name))));
