@@ -4,6 +4,7 @@ use super::context::{RotateContext, RotationState};
 use super::key_store::KeyStore;
 use super::new_keys::{SuppliedAuthority, extend_authority};
 use super::{RotateCertsOptions, RotationGoal, find_keys};
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::{join_hosts, try_join_hosts};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{RunContext, StepFailure, groups};
@@ -14,7 +15,6 @@ use crate::facts::certs::rotation::{
 };
 use crate::facts::etcd::status;
 use crate::facts::node;
-use crate::facts::urls::is_loopback;
 use crate::steps::reconfigure::replace_files::read_due_restarts;
 use crate::wording::list_some;
 use jiff::Timestamp;
@@ -130,15 +130,24 @@ fn list_api_names(servers: &[HostCredentials]) -> Vec<String> {
     let files = servers
         .iter()
         .filter_map(|host| host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file"));
-    let names = files
+    files
         .filter_map(|(_, file)| CertificateInfo::read(file.found.bytes.expose()))
-        .flat_map(|info| info.sans);
-    names
-        .filter(|name| {
-            name.split_once(':')
-                .is_some_and(|(_, host)| !is_loopback(host))
-        })
+        .flat_map(|info| info.sans)
         .collect()
+}
+
+/// `nodes`: from hosts to the names of their nodes.
+fn map_hosts_by_name(
+    site: &ClusterSite,
+    nodes: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let mut hosts = BTreeMap::new();
+    for (host, node) in nodes {
+        for name in [node.clone()].into_iter().chain(node::address(site, host)) {
+            hosts.insert(name.to_lowercase(), host.clone());
+        }
+    }
+    hosts
 }
 
 /// Some copy of a CA has expired.
@@ -240,6 +249,7 @@ pub(super) async fn read_context(
         supplied,
         servers,
         workers,
+        hosts_by_name: map_hosts_by_name(site, &nodes),
         nodes,
         has_kubernetes,
         is_cluster_down,

@@ -29,6 +29,8 @@ pub(super) struct RotateContext {
     pub(super) has_kubernetes: bool,
     /// See [`FileOwner::api_names`].
     pub(super) api_names: Vec<String>,
+    /// See [`FileOwner::hosts_by_name`].
+    pub(super) hosts_by_name: BTreeMap<String, String>,
     /// A CA has expired.
     pub(super) is_cluster_down: bool,
     pub(super) state: Mutex<Arc<RotationState>>,
@@ -63,6 +65,7 @@ impl RotateContext {
         let roles = self.cx.site.roles()(host);
         FileOwner {
             api_names: &self.api_names,
+            hosts_by_name: &self.hosts_by_name,
             names: [host, self.nodes.get(host).map_or(host, String::as_str)],
             roles,
         }

@@ -11,7 +11,7 @@ use kopsrun_backup::find_certificates::key_names;
 use kopsrun_cluster::machine::ComponentKind::{
     self, ApiServer, ControllerManager, Etcd, KubeProxy, Kubelet, Scheduler,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TrustPhase {
@@ -38,8 +38,10 @@ pub(super) struct FileOwner<'a> {
     /// As a host and as a node.
     pub(super) names: [&'a str; 2],
     pub(super) roles: HostRoles,
-    /// The alternative names of the API servers' certificates, but for loopback.
+    /// The alternative names of the API servers' certificates. Loopback counts too: behind a local balancer, that is the API's address.
     pub(super) api_names: &'a [String],
+    /// From each name and address of a node, in lower case, to its host.
+    pub(super) hosts_by_name: &'a BTreeMap<String, String>,
 }
 
 /// A certificate that has to be replaced.
@@ -261,7 +263,11 @@ fn find_leaf_key<'a>(
             .unwrap_or_default();
         let is_taken = |name: &String| {
             let name = name.trim_end_matches('.').to_ascii_lowercase();
-            name.contains('*')
+            let host = name
+                .split_once(':')
+                .and_then(|(_, name)| owner.hosts_by_name.get(name));
+            host.is_some_and(|host| host != owner.names[0])
+                || name.contains('*')
                 || name.split('.').any(|label| label == "svc")
                 || owner
                     .api_names
@@ -269,7 +275,9 @@ fn find_leaf_key<'a>(
                     .any(|api| api.eq_ignore_ascii_case(&name))
         };
         if issued.tls_usages()[0] && names.iter().any(is_taken) {
-            return Err("which has a name of the API servers or of a Service".to_owned());
+            return Err(
+                "which has a name of the API servers, a Service or another node".to_owned(),
+            );
         }
     }
     // After a power loss between two renames, the key is new already.

@@ -131,8 +131,10 @@ fn worker_gets_no_successor_for_stolen_credentials() {
             etcd: false,
         },
     );
-    let list_replaced = |key, api_names| {
+    let list_replaced = |key, api_names, named_host: &str| {
+        let hosts_by_name = [("system:node:w1".to_owned(), named_host.to_owned())].into();
         let owner = FileOwner {
+            hosts_by_name: &hosts_by_name,
             names: ["10.0.0.4", "w1"],
             roles,
             api_names,
@@ -154,8 +156,10 @@ fn worker_gets_no_successor_for_stolen_credentials() {
         ..key.clone()
     };
     let same_name = ["DNS:system:node:w1".to_owned()];
-    assert_eq!(list_replaced(&key, &[]), ["/own"]);
-    assert!(list_replaced(&of_etcd, &[]).is_empty() && list_replaced(&key, &same_name).is_empty());
+    assert_eq!(list_replaced(&key, &[], "10.0.0.4"), ["/own"]);
+    assert!(list_replaced(&of_etcd, &[], "10.0.0.4").is_empty());
+    assert!(list_replaced(&key, &same_name, "10.0.0.4").is_empty());
+    assert!(list_replaced(&key, &[], "another host").is_empty());
     assert!(
         !change.may_hold_key(roles)
             && !change.may_hold_key(HostRoles {

@@ -317,10 +317,11 @@ impl RotateContext {
                 && (self.is_pending(&host, TrustPhase::Trust).await?
                     || self.is_pending(&host, TrustPhase::Sign).await?)
             {
-                return Err(StepFailure::new(format!(
-                    "{name} still needs the old keys: the rotation is not complete"
-                ))
-                .hint(CONTINUE_HINT));
+                let mut failure = StepFailure::new(format!("{name} still needs the old keys: the rotation is not complete")).hint(CONTINUE_HINT);
+if self.identify_host(name).roles.is_worker() {
+failure = failure.hint(format!("if the old files come back, somebody on that worker wants to keep the old keys: kopsrun remove-node {name}"));
+}
+return Err(failure);
             }
             Ok(self.list_host_dependents(&host))
         });
