@@ -13,6 +13,7 @@ use crate::facts::certs::{kubelet_files, rotation};
 use crate::facts::node;
 use crate::wording::{count_of, list_some};
 use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
 use kopsrun_journal::EventSink;
@@ -25,6 +26,8 @@ use std::time::Duration;
 
 pub(crate) const TAG: &str = "remove-keys";
 const CONNECT: Duration = Duration::from_secs(10);
+/// How their names begin in the output of `stat -f`.
+const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "cifs", "smb", "ceph", "fuse"];
 
 struct KeyRemoval {
     cx: RunContext,
@@ -68,7 +71,12 @@ pub(crate) fn step(cx: &RunContext, host: &str) -> SharedStep {
 
 async fn check(removal: &KeyRemoval) -> Result<StepCheck, StepFailure> {
     let found = find_keys(&removal.cx.site, &removal.host).await;
-    let mut found = found.unwrap_or_else(|why| LeftoverKeys::keep_all(&why.message));
+    let mut found = found.unwrap_or_else(|why| {
+        LeftoverKeys::keep_all(&format!(
+            "{why}; to try again: kopsrun remove-node {}",
+            removal.host
+        ))
+    });
     if !found.to_delete.is_empty() {
         if !removal.has_tried.load(Ordering::Relaxed) {
             return Ok(StepCheck::Needed);
@@ -116,10 +124,13 @@ pub(crate) async fn list_last_copies(
     site: &ClusterSite,
     host: &str,
 ) -> Result<Vec<String>, StepFailure> {
-    let files = read_files(HostCredentials::read(site, host).await?).await?;
-    let cluster = read_staying_hosts(site, host)
+    let credentials = HostCredentials::read(site, host).await?;
+    let files = read_files(&credentials).await?;
+    let mut cluster = read_staying_hosts(site, &credentials)
         .await
-        .unwrap_or_else(|| ClusterKeys::without_keys(&files));
+        .unwrap_or_default();
+    // The hosts that answer may not know all CAs, as an etcd host doesn't.
+    cluster.add_signers(&files);
     let mut fates = cluster.judge_files(&files);
     fates.retain(|path, fate| *fate == KeyFate::KeepLastCopy && !path.starts_with(LAST_COPIES));
     Ok(fates.into_keys().collect())
@@ -136,7 +147,7 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
     let running = components
         .find(|one| one.is_in_use())
         .map(|one| one.kind.program());
-    let files = read_files(credentials).await?;
+    let files = read_files(&credentials).await?;
     if !has_keys(&files) {
         return Ok(LeftoverKeys::default());
     }
@@ -145,16 +156,43 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
             "{program} is still in use there"
         )));
     }
-    let Some(cluster) = read_staying_hosts(site, host).await else {
+    let Some(cluster) = read_staying_hosts(site, &credentials).await else {
         return Ok(LeftoverKeys::keep_all(
             "no other control-plane or etcd host can be read",
         ));
     };
-    Ok(sort_fates(&cluster.judge_files(&files), &files))
+    let mut fates = cluster.judge_files(&files);
+    for path in list_on_network(&credentials.remote, &fates).await? {
+        fates
+            .entry(path)
+            .and_modify(|fate| *fate = KeyFate::KeepShared.max(*fate));
+    }
+    Ok(sort_fates(&fates))
+}
+
+/// The files on a network file system. The copy that another host shows of one is the same file.
+async fn list_on_network(
+    remote: &RemoteHost,
+    fates: &BTreeMap<String, KeyFate>,
+) -> Result<Vec<String>, StepFailure> {
+    let argv: Vec<&str> = ["stat", "-f", "-c", "%T %n", "--"]
+        .into_iter()
+        .chain(fates.keys().map(String::as_str))
+        .collect();
+    let rows = remote.query(&argv).await?.output;
+    let shared = rows
+        .lines()
+        .filter_map(|row| row.split_once(' '))
+        .filter(|(kind, _)| {
+            NETWORK_FILE_SYSTEMS
+                .iter()
+                .any(|known| kind.starts_with(known))
+        });
+    Ok(shared.map(|(_, path)| path.to_owned()).collect())
 }
 
 /// Also those that no component reads: of a rotation that is under way, a kubelet's earlier keys, and an editor's hidden copies.
-async fn read_files(credentials: HostCredentials) -> Result<CredentialFiles, StepFailure> {
+async fn read_files(credentials: &HostCredentials) -> Result<CredentialFiles, StepFailure> {
     let find = [
         "find",
         KUBE_DIR,
@@ -171,8 +209,8 @@ async fn read_files(credentials: HostCredentials) -> Result<CredentialFiles, Ste
     paths.extend(hidden.lines());
     let unused = host_files::files(&credentials.remote, &paths).await?;
 
-    let mut files = credentials.files;
-    files.extend(credentials.foreign);
+    let mut files = credentials.files.clone();
+    files.extend(credentials.foreign.clone());
     files.extend(
         unused
             .into_iter()
@@ -182,14 +220,18 @@ async fn read_files(credentials: HostCredentials) -> Result<CredentialFiles, Ste
 }
 
 /// A host that can't be read counts as one without keys, so more stays. None: none can be read.
-async fn read_staying_hosts(site: &ClusterSite, leaving: &str) -> Option<ClusterKeys> {
+async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Option<ClusterKeys> {
     let mut servers = groups::servers(site);
-    servers.retain(|host| host != leaving);
+    servers.retain(|host| *host != leaving.remote.name);
+    let boot_id = &leaving.machine.kernel().boot_id;
     let each = servers.iter().map(async |host| {
         site.host_within(host, CONNECT).await?.ok()?;
-        read_files(HostCredentials::read(site, host).await.ok()?)
-            .await
-            .ok()
+        let other = HostCredentials::read(site, host).await.ok()?;
+        // An inventory may list one machine twice.
+        if !boot_id.is_empty() && other.machine.kernel().boot_id == *boot_id {
+            return None;
+        }
+        read_files(&other).await.ok()
     });
 
     let mut cluster = None;
@@ -201,7 +243,7 @@ async fn read_staying_hosts(site: &ClusterSite, leaving: &str) -> Option<Cluster
     cluster
 }
 
-fn sort_fates(fates: &BTreeMap<String, KeyFate>, files: &CredentialFiles) -> LeftoverKeys {
+fn sort_fates(fates: &BTreeMap<String, KeyFate>) -> LeftoverKeys {
     let select = |wanted| -> Vec<String> {
         fates
             .iter()
@@ -216,7 +258,7 @@ fn sort_fates(fates: &BTreeMap<String, KeyFate>, files: &CredentialFiles) -> Lef
 
     let last_copies = select(KeyFate::KeepLastCopy);
     let is_of_rotation = |path: &String| Path::new(path).starts_with(rotation::DIRECTORY);
-    if files.keys().any(is_of_rotation) && !last_copies.iter().any(is_of_rotation) {
+    if found.to_delete.iter().any(is_of_rotation) && !last_copies.iter().any(is_of_rotation) {
         found.to_delete.push(rotation::DIRECTORY.to_owned());
     }
     if !last_copies.is_empty() {

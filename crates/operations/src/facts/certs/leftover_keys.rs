@@ -37,31 +37,27 @@ pub(crate) enum KeyFate {
 impl ClusterKeys {
     pub(crate) fn add_host(&mut self, files: &CredentialFiles) {
         for file in files.values() {
-            for block in file.blocks() {
-                if block.is_private() {
-                    self.private_keys.push(block.clone());
-                } else if block.as_leaf().is_none() {
-                    self.signers.push(block.clone());
-                }
-            }
+            self.private_keys
+                .extend(file.blocks().filter(|block| block.is_private()).cloned());
             self.encryption_keys.extend(list_encryption_keys(file));
         }
+        self.add_signers(files);
+    }
+
+    /// The CAs in these files count as the cluster's, but not their keys as kept.
+    pub(crate) fn add_signers(&mut self, files: &CredentialFiles) {
+        let blocks = files.values().flat_map(CredentialFile::blocks);
+        self.signers.extend(
+            blocks
+                .filter(|block| !block.is_private() && block.as_leaf().is_none())
+                .cloned(),
+        );
         // A rotation makes its keys before any file trusts them.
         let record = files.get(rotation::RECORD).and_then(|file| {
             serde_json::from_slice::<RotationRecord>(file.found.bytes.expose()).ok()
         });
         for key in record.into_iter().flat_map(|record| record.keys) {
             self.signers.extend([key.old, key.new]);
-        }
-    }
-
-    /// For a host that is the only one to ask: all its CAs count, and nobody else has their keys.
-    pub(crate) fn without_keys(files: &CredentialFiles) -> Self {
-        let mut own = Self::default();
-        own.add_host(files);
-        Self {
-            signers: own.signers,
-            ..Self::default()
         }
     }
 
